@@ -80,7 +80,7 @@ func TestReleaseForgetsTheSandbox(t *testing.T) {
 	open := g.upgrade("443", "a.test")
 	must(t, l.node.Release(t.Context(), g.SandboxID))
 	g.wantLogged("name=a.test", "closed=true", "network was removed") // the log outlives the network
-	if out, err := exec.Command("nft", "list", "ruleset").CombinedOutput(); err != nil || strings.Contains(string(out), "chain "+g.Link) {
+	if out, err := exec.Command("nft", "list", "ruleset").CombinedOutput(); err != nil || strings.Contains(string(out), g.Link+`" : jump`) {
 		t.Errorf("nft list ruleset: %v\n%s", err, out)
 	}
 

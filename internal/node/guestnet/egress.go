@@ -4,12 +4,9 @@ import (
 	"errors"
 	"fmt"
 	"hash/crc32"
-	"math/bits"
 	"net/netip"
-	"slices"
 
 	"github.com/google/nftables"
-	"github.com/google/nftables/expr"
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
@@ -74,8 +71,11 @@ type permit struct {
 	Policy
 	// permitted are the addresses that Rules permit. named means that Rules have names.
 	permitted []span
+	digest    listDigest // of permitted
 	named     bool
 }
+
+func (p *permit) exists() bool { return p.guest.IsValid() }
 
 func newPermit(guest netip.Addr, p Policy) permit {
 	if p.Rules == nil {
@@ -84,7 +84,8 @@ func newPermit(guest netip.Addr, p Policy) permit {
 	p.AllowInternet = false
 	allow, named := parseSpans(p.Rules.Allowed())
 	deny, _ := parseSpans(p.Rules.Deny)
-	return permit{guest: guest, Policy: p, permitted: without([]span{{0, 1 << 32}}, without(deny, allow)), named: named}
+	permitted := without([]span{{0, 1 << 32}}, without(deny, allow))
+	return permit{guest: guest, Policy: p, permitted: permitted, digest: digestOf(permitted), named: named}
 }
 
 // parseSpans returns the spans of a list's addresses and ranges, and whether it has names.
@@ -143,82 +144,7 @@ func (f *firewall) syncLink(c *nftables.Conn, link string, before, now *permit) 
 	}
 	return errors.Join(err, toggle(setRuled, before.Rules != nil, now.Rules != nil), toggle(setNamed, before.named, now.named),
 		toggle(setInjected, before.Rules.Injects(), now.Rules.Injects()), toggle(setProxied, before.Rules.HasProxy(), now.Rules.HasProxy()),
-		toggle(setSealed, before.sealed(), now.sealed()), f.syncPermitted(c, link, before.permitted, now.permitted))
-}
-
-// singlesCapacity returns the size of the set of single addresses for a list, or 0 if the list needs no sets. A set without a size would be
-// rehashed many times while a long list is added.
-func singlesCapacity(list []span) uint32 {
-	if len(list) == 0 {
-		return 0
-	}
-	return max(shortSpans, uint32(1)<<bits.Len(uint(len(list))))
-}
-
-// syncPermitted creates, changes or deletes a link's own sets and chain. It sends only the changed spans, unless the sets need another
-// capacity. The caller holds mu.
-func (f *firewall) syncPermitted(c *nftables.Conn, link string, before, now []span) (err error) {
-	t := f.rules.tableRef()
-	// The kernel adds an address to a hash set several times faster than an interval to a tree.
-	intervals := &nftables.Set{Table: t, Name: link, KeyType: nftables.TypeIPAddr, Interval: true}
-	singles := &nftables.Set{Table: t, Name: link + singlesSuffix, KeyType: nftables.TypeIPAddr, Size: singlesCapacity(now)}
-	own, existed := &nftables.Chain{Table: t, Name: link}, len(before) > 0
-	if singlesCapacity(before) != singles.Size {
-		if before = nil; existed {
-			c.FlushChain(own)
-			c.DelSet(intervals)
-			c.DelSet(singles)
-		}
-		if len(now) == 0 {
-			err = c.SetDeleteElements(f.set(setPermits), nameElements(link))
-			c.DelChain(own)
-			return err
-		}
-		err = errors.Join(c.AddSet(intervals, nil), c.AddSet(singles, nil))
-		chain{name: link, rules: permitRules(link)}.add(c, t)
-	}
-	if !existed && len(now) > 0 {
-		err = errors.Join(err, c.SetAddElements(f.set(setPermits), []nftables.SetElement{
-			{Key: nameKey(link), VerdictData: &expr.Verdict{Kind: expr.VerdictJump, Chain: link}},
-		}))
-	}
-	change := func(apply func(*nftables.Set, []nftables.SetElement) error, list, other []span) {
-		wide, single := except(list, other)
-		for part := range slices.Chunk(wide, elementsPerMessage/2) {
-			err = errors.Join(err, apply(intervals, spanElements(part)))
-		}
-		for part := range slices.Chunk(single, elementsPerMessage) {
-			err = errors.Join(err, apply(singles, singleElements(part)))
-		}
-	}
-	change(c.SetDeleteElements, before, now)
-	change(c.SetAddElements, now, before)
-	return err
-}
-
-func singleElements(list []span) []nftables.SetElement {
-	out := make([]nftables.SetElement, len(list))
-	for i, s := range list {
-		out[i].Key = key32(s.from)
-	}
-	return out
-}
-
-// except returns the spans of list that other does not have: those of several addresses, and those of one. Both lists are ordered.
-func except(list, other []span) (wide, single []span) {
-	for _, s := range list {
-		for len(other) > 0 && other[0].from < s.from {
-			other = other[1:]
-		}
-		switch {
-		case len(other) > 0 && other[0] == s:
-		case s.to-s.from == 1:
-			single = append(single, s)
-		default:
-			wide = append(wide, s)
-		}
-	}
-	return wide, single
+		toggle(setSealed, before.sealed(), now.sealed()), f.syncPermitted(c, link, before, now))
 }
 
 // addRuledLinks adds the links with outbound rules to a new table. The caller holds mu.

@@ -13,8 +13,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/types"
 )
 
-// The names of the sets and chains for outbound rules. In addition, each link whose rules permit any address has two sets and a chain that are
-// named after it.
+// The names of the sets and chains for outbound rules.
 const (
 	setRuled    = "ruled"    // links with outbound rules
 	setNamed    = "named"    // those of them with rules by name
@@ -26,7 +25,9 @@ const (
 	setDeniedRate  = "denied_rate"
 	setQueryRate   = "query_rate"
 
-	// singlesSuffix ends the name of a link's set of single addresses. Its other set has the ranges.
+	// listPrefix starts the names of an addressList's chain and sets.
+	listPrefix = "permitted"
+	// singlesSuffix ends the name of its set of single addresses. Its other set has the ranges.
 	singlesSuffix = "_1"
 
 	chainRefuse = "refuse"
@@ -166,15 +167,13 @@ func (r ruleSet) block(match []expr.Any) [][]expr.Any {
 	return slices.Insert(drop, 0, rule(ruled(), match, refuse()))
 }
 
-// permitRules are the rules of a link's own chain. They accept the packets to and from its permitted addresses.
-func permitRules(link string) [][]expr.Any {
-	var out [][]expr.Any
-	for _, set := range []string{link, link + singlesSuffix} {
-		out = append(out,
-			rule(iif(expr.CmpOpEq, link), destination(set), verdict(expr.VerdictAccept)),
-			rule(oif(expr.CmpOpEq, link), source(set), verdict(expr.VerdictAccept)))
+// listRules are the rules for one set of an addressList. They accept a guest's packets to its addresses, and other packets from them. Only
+// permits leads to them, which has matched the link.
+func (r ruleSet) listRules(set string) [][]expr.Any {
+	return [][]expr.Any{
+		rule(iif(expr.CmpOpEq, r.plan.own()), destination(set), verdict(expr.VerdictAccept)),
+		rule(iif(expr.CmpOpNeq, r.plan.own()), source(set), verdict(expr.VerdictAccept)),
 	}
-	return out
 }
 
 // permits jumps to the chain of the packet's link, if it has one.

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"math/rand/v2"
 	"net/netip"
+	"regexp"
 	"slices"
 	"testing"
 
@@ -66,17 +67,23 @@ func TestPermittedAddresses(t *testing.T) {
 	}
 }
 
-// permittedInKernel reads a link's sets, and returns a function that looks an address up in them.
+// permittedInKernel reads the sets of the chain that a link jumps to, and returns a function that looks an address up in them.
 func permittedInKernel(t *testing.T, f *firewall, link string) func(netip.Addr) bool {
 	t.Helper()
 	read := func(set string) []nftables.SetElement {
 		elements, err := f.conn.GetSetElements(f.set(set))
-		if len(f.permits[link].permitted) > 0 { // otherwise the set does not exist
-			must(t, err)
-		}
+		must(t, err)
 		return elements
 	}
-	bounds, singles := read(link), read(link+singlesSuffix)
+	var bounds, singles []nftables.SetElement
+	for _, jump := range read(setPermits) {
+		if bytes.Equal(jump.Key, nameKey(link)) {
+			name := regexp.MustCompile(listPrefix + `\d+`).Find(jump.Val) // the encoded verdict
+			if bounds = read(string(name)); singlesCapacity(f.permits[link].permitted) > 0 {
+				singles = read(string(name) + singlesSuffix)
+			}
+		}
+	}
 	return func(a netip.Addr) bool {
 		var last *nftables.SetElement
 		for i, e := range bounds {

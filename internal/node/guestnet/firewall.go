@@ -21,13 +21,17 @@ const (
 	socketBytes = 32 << 20
 )
 
-// firewall keeps a node's nftables table in sync with its permits. Each change is one transaction on the elements of one link. If the kernel
-// rejects it because another process changed the table, the whole table is replaced atomically.
+// firewall keeps a node's nftables table in sync with its permits. A batch of changes is one transaction on the elements of their links. If the
+// kernel rejects it because another process changed the table, the whole table is replaced atomically.
 type firewall struct {
 	rules ruleSet
 	// all is the configured limit on the tracked connections of all guests.
 	all  int
 	host netns.NsHandle
+
+	// batchMu guards open, the batch that new changes join, and its changes.
+	batchMu sync.Mutex
+	open    *batch
 
 	// mu serializes the use of conn, which would otherwise interleave its callers' messages.
 	mu        sync.Mutex
@@ -35,6 +39,9 @@ type firewall struct {
 	interlock interlock
 	permits   map[string]permit
 	built     bool
+	// lists has the table's address lists, by their digests. lastList is the number in the newest one's name.
+	lists    map[listDigest]*addressList
+	lastList uint64
 	// inspected means that the host has been read for the first table.
 	inspected bool
 	// egressErr is why the table lacks the chains for outbound rules.
@@ -55,45 +62,6 @@ func newFirewall(rules ruleSet, all int, host netns.NsHandle) *firewall {
 	}
 }
 
-// put sets the permit of a link in the table.
-func (f *firewall) put(link string, p permit) error {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	if err := f.checkSpans(link, &p); err != nil {
-		return err
-	}
-	before := f.permits[link]
-	err := f.apply(link, p)
-	if before.sealed() != p.sealed() {
-		err = errors.Join(err, f.setForwarding(link))
-	}
-	if err != nil {
-		return err
-	}
-	return f.checkEgress(&p)
-}
-
-// apply records the permit of a link and changes the table. The caller holds mu.
-func (f *firewall) apply(link string, p permit) error {
-	before, known := f.permits[link]
-	f.setDesired(link, p)
-	retryEgress := p.Rules.NeedFilter() && !f.rules.egress
-	if !f.built || retryEgress || (known && before.guest != p.guest) {
-		return f.replace()
-	}
-	err := f.transact(func(c *nftables.Conn) error {
-		var errs []error
-		if !known {
-			errs = append(errs, c.SetAddElements(f.set(setGuests), guestElements(link, p)))
-		}
-		return errors.Join(append(errs, f.syncLink(c, link, &before, &p), f.syncMembers(c, before.Member.Address, p.Member.Address))...)
-	})
-	if err != nil {
-		return f.replace()
-	}
-	return nil
-}
-
 // setDesired records the desired state of a link. The caller holds mu.
 func (f *firewall) setDesired(link string, p permit) {
 	f.deleteDesired(link)
@@ -109,29 +77,6 @@ func (f *firewall) deleteDesired(link string) {
 		delete(f.localMembers, a)
 	}
 	delete(f.permits, link)
-}
-
-// drop removes the link from the table, and reports whether its connections may have been translated: it had a network or outbound rules.
-func (f *firewall) drop(link string) (translated bool, err error) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	p, known := f.permits[link]
-	if !known {
-		return false, nil
-	}
-	translated = p.Member.Address.IsValid() || p.Rules != nil
-	f.deleteDesired(link)
-	if !f.built {
-		return translated, nil
-	}
-	err = f.transact(func(c *nftables.Conn) error {
-		err := c.SetDeleteElements(f.set(setGuests), guestElements(link, p))
-		return errors.Join(err, f.syncLink(c, link, &p, &permit{}), f.syncMembers(c, p.Member.Address))
-	})
-	if err != nil {
-		err = f.replace()
-	}
-	return translated, err
 }
 
 // expect records the desired state of a link, to be applied by the next rebuild.
@@ -201,7 +146,7 @@ func (f *firewall) writeWithLimit() error {
 
 // write writes the table in one transaction. The caller holds mu.
 func (f *firewall) write() error {
-	f.built = false
+	f.built, f.lists = false, make(map[listDigest]*addressList)
 	err := f.transact(func(c *nftables.Conn) error {
 		t := f.rules.tableRef()
 		c.AddTable(t) // deleting a missing table is an error

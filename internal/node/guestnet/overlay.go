@@ -110,17 +110,16 @@ func (f *firewall) syncMembers(c *nftables.Conn, addrs ...netip.Addr) error {
 		return nil
 	}
 	var errs []error
-	for _, a := range addrs {
+	for _, a := range addrs { // deletions first, because a guest's address can pass from one member to another
 		old, had := f.applied[a]
-		now, has := f.desiredMember(a)
-		if !a.IsValid() || had == has && old == now {
-			continue
-		}
-		if had {
+		if now, has := f.desiredMember(a); had && (!has || old != now) {
 			delete(f.applied, a)
 			errs = append(errs, f.deleteMember(c, a, old))
 		}
-		if has {
+	}
+	for _, a := range addrs {
+		_, had := f.applied[a]
+		if now, has := f.desiredMember(a); a.IsValid() && has && !had {
 			f.applied[a] = now
 			errs = append(errs, f.addMember(c, a, now))
 		}
