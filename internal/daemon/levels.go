@@ -2,6 +2,7 @@ package daemon
 
 import (
 	"path/filepath"
+	"runtime"
 
 	"github.com/cloister-dev/cloister/internal/lib/hoststat"
 	"github.com/cloister-dev/cloister/internal/node/agent"
@@ -15,7 +16,8 @@ const maxFloorInside = 2 << 30
 
 // watchLevels has the agent watch the node's free disk space and memory. budget is the memory that guests may use, in bytes.
 func (d *daemon) watchLevels(cfg *agent.Config, budget int64, available func() int64) {
-	memory := func() pressure.Level { return pressure.Level{Free: available(), Floor: pressure.MemoryFloor(budget)} }
+	floor := pressure.MemoryFloor(budget, runtime.NumCPU())
+	memory := func() pressure.Level { return pressure.Level{Free: available(), Floor: floor} }
 	cfg.Levels = func() (pressure.Level, pressure.Level) { return d.disk.level(), memory() }
 	cfg.DiskSpace = d.disk.space
 	cfg.MemoryPressure = func() bool { return !memory().Recovered() || warmpool.MemoryPressure() }
@@ -32,8 +34,19 @@ func (m *diskMonitor) space() pressure.Level {
 	return pressure.Level{Free: free, Floor: int64(m.cfg.ReservedDisk)}
 }
 
-// level is space for guests. They can write faster than a storage image grows, so the space inside counts too.
+// level is space for guests. They can write faster than a storage image grows, so the space inside counts too. A lack of it is no
+// shortage if a growth ends it.
 func (m *diskMonitor) level() pressure.Level {
+	l := m.lowerLevel()
+	if l.Short() && !m.stuck.Load() && m.growable() > 0 && !m.space().Short() {
+		m.keepAhead()
+		l = m.lowerLevel()
+	}
+	return l
+}
+
+// lowerLevel returns the level inside the storage image, or that of all space if it is closer to its floor.
+func (m *diskMonitor) lowerLevel() pressure.Level {
 	l := m.space()
 	if inside, err := hoststat.FreeBytes(filepath.Join(m.cfg.DataDir, "node")); err == nil && inside < l.Free {
 		if in := (pressure.Level{Free: inside, Floor: m.floorInside()}); in.Free-in.Floor < l.Free-l.Floor {

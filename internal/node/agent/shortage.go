@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"runtime"
 	"slices"
 	"strings"
 	"sync"
@@ -80,7 +81,7 @@ func (a *Agent) watchShortage(ctx context.Context) {
 			s.relievedAt = at
 			s.relieve(disk, memory, at)
 		}
-		if !retry.Wait(ctx, min(disk.Interval(), memory.Interval())) {
+		if !retry.Wait(ctx, min(disk.Interval(runtime.NumCPU()), memory.Interval(runtime.NumCPU()))) {
 			return
 		}
 	}

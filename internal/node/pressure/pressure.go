@@ -29,8 +29,8 @@ const (
 	maxAmpleAge  = time.Minute
 	ampleFloors  = 4
 
-	// fastestBytes is the consumption per second that Interval allows for.
-	fastestBytes             = 4 << 30
+	// fastestBytes is the consumption per second and CPU that Interval allows for, on at least minCPUs.
+	fastestBytes, minCPUs    = 2 << 30, 2
 	minInterval, maxInterval = 20 * time.Millisecond, time.Second
 )
 
@@ -49,16 +49,21 @@ func (l Level) Recovered() bool { return l.Floor == 0 || l.Free >= l.Floor+l.Flo
 // Fits reports whether bytes can be taken without coming near the floor.
 func (l Level) Fits(bytes int64) bool { return l.Floor == 0 || l.Free-bytes >= 2*l.Floor }
 
-// Interval returns when to read the level again: before the fastest consumer can reach the floor.
-func (l Level) Interval() time.Duration {
+// Interval returns when to read the level again: before the consumers on a host with cpus can reach the floor.
+func (l Level) Interval(cpus int) time.Duration {
 	if l.Floor == 0 {
 		return maxInterval
 	}
-	return max(minInterval, time.Duration(min(1, float64(l.Free-l.Floor)/fastestBytes)*float64(maxInterval)))
+	rate := fastestBytes * float64(max(minCPUs, cpus))
+	return max(minInterval, time.Duration(min(1, float64(l.Free-l.Floor)/rate)*float64(maxInterval)))
 }
 
-// MemoryFloor returns the floor for a node whose sandboxes may use budget bytes of memory.
-func MemoryFloor(budget int64) int64 { return min(max(budget/16, 256<<20), budget/8, 1<<30) }
+// MemoryFloor returns the floor for a node whose sandboxes may use budget bytes of memory. It exceeds 1 GiB only on a host that has the
+// memory for that, and the CPUs to take it before the node reacts.
+func MemoryFloor(budget int64, cpus int) int64 {
+	large := min(budget/32, int64(cpus)*256<<20)
+	return max(min(max(budget/16, 256<<20), budget/8, 1<<30), large)
+}
 
 // NoGuest is the Usage.Guest of a sandbox that does not run. It retains its charge.
 const NoGuest = -1

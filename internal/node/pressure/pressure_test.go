@@ -45,6 +45,34 @@ func TestObserve(t *testing.T) {
 	}
 }
 
+// TestGuardKeepsUpWithTheCPUs lets each CPU take 2 GiB per second. The reading that finds the shortage must leave half of the floor.
+func TestGuardKeepsUpWithTheCPUs(t *testing.T) {
+	for cpus, budget := range map[int]int64{2: 23 << 30, 16: 63 << 30, 96: 383 << 30, 192: 1535 << 30} {
+		for free := budget; free > budget/8; free -= budget / 17 {
+			l := Level{Free: free, Floor: MemoryFloor(budget, cpus)}
+			for !l.Short() {
+				l.Free -= int64(l.Interval(cpus).Seconds() * float64(cpus) * (2 << 30))
+			}
+			if l.Free < l.Floor/2 {
+				t.Fatalf("%d CPUs leave %d MiB of a floor of %d MiB", cpus, l.Free/mib, l.Floor/mib)
+			}
+		}
+	}
+}
+
+func TestGuardOfSmallHosts(t *testing.T) {
+	for budget, want := range map[int64]int64{1024: 128, 3072: 256, 8192: 512, 23 << 10: 1024, 256 << 10: 1024} {
+		if got := MemoryFloor(budget*mib, 2) / mib; got != want {
+			t.Errorf("a budget of %d MiB has a floor of %d MiB, want %d", budget, got, want)
+		}
+	}
+	for cpus := 1; cpus <= 2; cpus++ {
+		if got := (Level{Free: 3 << 30, Floor: 1 << 30}).Interval(cpus); got != time.Second/2 {
+			t.Errorf("%d CPUs: an interval of %s", cpus, got)
+		}
+	}
+}
+
 func TestRestoredGuestIsNotCharged(t *testing.T) {
 	var tr Tracker
 	tr.Observe(Level{Free: 900 * mib, Floor: 1000 * mib}, []Usage{{ID: "a"}}, time.Time{})

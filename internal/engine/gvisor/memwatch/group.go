@@ -2,6 +2,7 @@ package memwatch
 
 import (
 	"bytes"
+	"runtime"
 	"strconv"
 
 	"golang.org/x/sys/unix"
@@ -50,7 +51,7 @@ func Install(b sentryproto.Boot, files map[int]int) *Watch {
 	const first = sentryproto.MemoryFile
 	w := &Watch{
 		limit: b.MemoryBytes, group: groupMemory{limit: b.GroupBytes, usage: files[first], stat: files[first+1]},
-		notices: &noticeWriter{fd: files[first+2]},
+		cpus: min(b.CPUs, int64(runtime.NumCPU())), notices: &noticeWriter{fd: files[first+2]},
 	}
 	w.install()
 	return w

@@ -29,10 +29,12 @@ const (
 	killPart = 3
 	forkPart = 2
 
-	// growth is an upper bound on how fast a guest's memory grows, in bytes per second.
-	growth   = 4 << 30
-	minPause = 2 * time.Millisecond
-	maxPause = 100 * time.Millisecond
+	// growth is an upper bound on how fast a guest's memory grows, in bytes per second and pair of CPUs. minPause is for one pair,
+	// and shrinks with more, down to leastPause.
+	growth     = 4 << 30
+	minPause   = 2 * time.Millisecond
+	leastPause = minPause / 8
+	maxPause   = 100 * time.Millisecond
 
 	// idleChecks is the number of checks without CPU use after which the guest counts as idle.
 	idleChecks = 3
@@ -55,6 +57,7 @@ const (
 // An idle guest cannot grow, so the watch sleeps until the next system call returns.
 type Watch struct {
 	limit   int64 // the guest's memory limit, in bytes
+	cpus    int64 // how many of its threads can run in parallel
 	group   groupMemory
 	notices *noticeWriter
 	Heap    Heap
@@ -151,14 +154,16 @@ func (w *Watch) run(k *kernel.Kernel) {
 			room = w.available(k)
 		}
 		room = min(room, w.tmpfs.resize(w.limit)+w.limit/commandPart/2) // concurrent writers may overshoot by that much
-		time.Sleep(checkInterval(room))                                 //nolint:forbidigo // polls until the sentry exits
+		time.Sleep(checkInterval(room, w.cpus))                         //nolint:forbidigo // polls until the sentry exits
 		w.sleepWhileIdle(k)
 	}
 }
 
 // checkInterval returns the time until the next check: how long the fastest growth needs to use up room bytes.
-func checkInterval(room int64) time.Duration {
-	return min(max(time.Duration(room)*time.Second/growth, minPause), maxPause)
+func checkInterval(room, cpus int64) time.Duration {
+	pairs := max(1, float64(cpus)/2)
+	seconds := max(float64(room)/growth, minPause.Seconds()) / pairs
+	return max(time.Duration(min(seconds, maxPause.Seconds())*float64(time.Second)), leastPause)
 }
 
 // available returns how many more bytes the guest may use. It is negative if the guest is over its limit.
