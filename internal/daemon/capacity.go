@@ -71,10 +71,13 @@ type diskMonitor struct {
 	// full is true if the last call of pressure found too little space.
 	full atomic.Bool
 
-	// growing serializes the growth of the storage image, and guards stuck and idle.
+	// growing serializes the growth of the storage image. It guards idle and neededAt, and the writes to stuck and headroom.
 	growing sync.Mutex
 	// stuck is true if the last growth failed.
-	stuck bool
+	stuck atomic.Bool
+	// headroom is that of loopfs.Settings. neededAt is when the sandboxes last needed more than a quarter of it.
+	headroom atomic.Int64
+	neededAt time.Time
 	// idle is true if the image had a surplus at the last maintain, and no writer has requested space since.
 	idle bool
 }
@@ -152,18 +155,29 @@ func (m *diskMonitor) grow(dir string, bytes int64) {
 	}
 	m.growing.Lock()
 	defer m.growing.Unlock()
-	if m.idle = m.idle && bytes <= 2*maxFloorInside; m.growable() == 0 {
+	m.idle = m.idle && bytes <= 2*maxFloorInside
+	m.growLocked(bytes, m.headroom.Load())
+}
+
+// image returns the storage image with a headroom.
+func (m *diskMonitor) image(headroom int64) (loopfs.Disk, error) {
+	settings := storageSettings(m.cfg)
+	settings.Headroom = headroom
+	return loopfs.Of(settings, m.log)
+}
+
+func (m *diskMonitor) growLocked(bytes, headroom int64) {
+	if m.growable() == 0 {
 		return
 	}
 	ctx := context.Background() // other writers need the space too
-	disk, err := loopfs.Of(storageSettings(m.cfg), m.log)
+	disk, err := m.image(headroom)
 	if err == nil {
 		err = disk.Grow(ctx, bytes)
 	}
-	if err != nil && !m.stuck {
+	if was := m.stuck.Swap(err != nil); err != nil && !was {
 		m.log.WarnContext(ctx, "cannot grow the storage image", slog.Any("err", err))
 	}
-	m.stuck = err != nil
 }
 
 // maintain fills the holes that fstrim has punched into the storage image, and returns a lasting surplus to the host.
@@ -171,7 +185,7 @@ func (m *diskMonitor) maintain(ctx context.Context) {
 	m.growing.Lock()
 	defer m.growing.Unlock()
 	_ = loopfs.Reserve(m.cfg.DataDir) // the start has logged a lack of space
-	disk, err := loopfs.Of(storageSettings(m.cfg), m.log)
+	disk, err := m.image(m.headroom.Load())
 	if err == nil && m.idle {
 		err = disk.Shrink(ctx)
 	}
@@ -191,6 +205,7 @@ func (m *diskMonitor) run(ctx context.Context, jr *journal.Journal) error {
 	defer growth.Stop()
 	datadir.RefillSpare(m.cfg.DataDir)
 	m.remember(m.free())
+	m.provide(jr.Totals().ActiveDisk)
 	for {
 		select {
 		case <-ctx.Done():
@@ -200,6 +215,7 @@ func (m *diskMonitor) run(ctx context.Context, jr *journal.Journal) error {
 			continue
 		case <-tick.C:
 		}
+		m.relax(jr.Totals().ActiveDisk, time.Now())
 		m.maintain(ctx)
 		datadir.RefillSpare(m.cfg.DataDir)
 		now, _, err := capacityOf(m.cfg)

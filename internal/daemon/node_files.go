@@ -41,7 +41,9 @@ func (d *daemon) openJournal(ctx context.Context, capacity types.Resources) (*jo
 	if d.member != nil {
 		known = types.NodeID(d.member.identity.Member().ID)
 	}
-	jr, err := journal.Open(ctx, datadir.JournalPath(d.cfg.DataDir), journal.Options{Capacity: capacity, MaxSandboxes: d.cfg.MaxSandboxes, NodeID: known})
+	jr, err := journal.Open(ctx, datadir.JournalPath(d.cfg.DataDir), journal.Options{
+		Capacity: capacity, MaxSandboxes: d.cfg.MaxSandboxes, NodeID: known, ProvideDisk: d.disk.provide,
+	})
 	if err != nil {
 		return nil, fmt.Errorf("open journal: %w", err)
 	}

@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"syscall"
 	"testing"
 	"time"
@@ -185,6 +186,29 @@ func TestDefaultStorage(t *testing.T) {
 		}
 		return nil
 	})
+}
+
+// TestConcurrentAllocations checks that new sandboxes can together allocate several times what an idle node has free in its image.
+func TestConcurrentAllocations(t *testing.T) {
+	d := harness.New(t, "--storage", "auto", "--base-sources", "dir:"+harness.TinyTree(t, "fallocate"))
+	d.UseDisk("160G")
+	d.Up()
+	ids := make([]string, 8)
+	for i := range ids {
+		ids[i] = create(t, d).ID
+	}
+	var guests sync.WaitGroup
+	for _, id := range ids {
+		guests.Go(func() {
+			if out, code := d.CLI(t.Context(), "sandbox", "exec", id, "fallocate -l 8G large"); code != 0 {
+				t.Errorf("sandbox %s: exit code %d: %s", id, code, out)
+			}
+		})
+	}
+	guests.Wait()
+	for _, id := range ids {
+		awaitReason(t, d, id, "running", "")
+	}
 }
 
 // checkPauseSharesBlocks checks that the checkpoint of a paused sandbox shares its files' blocks with a snapshot of it.

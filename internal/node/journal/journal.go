@@ -33,6 +33,8 @@ type Options struct {
 	MaxChanges int
 	// NoReserve omits the disk space that lets the journal work on a full disk. It is for tests that create hundreds of journals.
 	NoReserve bool
+	// ProvideDisk, if set, is called with Totals.ActiveDisk before a write that has raised it returns. No lock is held, so it may block.
+	ProvideDisk func(bytes int64)
 	// OnPut, if set, is called with each record that replaces another. Tests check their invariants with it.
 	OnPut func(*Record)
 }
@@ -172,6 +174,9 @@ func (l *Totals) count(r *Record, sign int) {
 	}
 	held := r.Held()
 	l.Allocated = change(l.Allocated, held)
+	if !r.Inactive() && !r.Warm {
+		l.ActiveDisk += int64(sign) * r.Resources.DiskBytes
+	}
 	switch {
 	case r.Inactive():
 		l.Allocated.Sandboxes -= sign

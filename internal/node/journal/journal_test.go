@@ -161,6 +161,36 @@ func TestRecordLifecycle(t *testing.T) {
 	verify(t, j)
 }
 
+// TestProvideDisk checks that a start, a claim and a resume each report the disks of the sandboxes that can write.
+func TestProvideDisk(t *testing.T) {
+	var got []int64
+	opt := Options{Capacity: times(small(), 4), ProvideDisk: func(bytes int64) { got = append(got, bytes/small().DiskBytes) }}
+	j := openAt(t, filepath.Join(t.TempDir(), "journal.db"), opt)
+	must := func(r Record, err error) Record {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+		return r
+	}
+	admit := func(warm bool) Record {
+		r := j.newRecord()
+		r.Warm = warm
+		r, _, err := j.Admit(t.Context(), r)
+		return must(r, err)
+	}
+	warm, r := admit(true), admit(false)
+	warm.Warm = false
+	must(j.Put(t.Context(), warm.next(types.StateRunning)))
+	for _, s := range []types.SandboxState{types.StateRunning, types.StatePausing, types.StatePaused} {
+		r = must(j.Put(t.Context(), r.next(s)))
+	}
+	must(j.Readmit(t.Context(), r.next(types.StateResuming)))
+	if diff := cmp.Diff([]int64{1, 2, 2}, got); diff != "" {
+		t.Errorf("disks (-want +got):\n%s", diff)
+	}
+}
+
 func TestPutRejectsInvalidUpdates(t *testing.T) {
 	ctx := t.Context()
 	j := open(t, times(small(), 2))

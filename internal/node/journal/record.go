@@ -203,6 +203,8 @@ type Totals struct {
 	Warm Amount
 	// Creating is the number of sandboxes that are being created for requests.
 	Creating int
+	// ActiveDisk is the sum of the disk sizes of the sandboxes that are neither warm nor paused, in bytes.
+	ActiveDisk int64
 	// Sequence is the number of the last change. Acknowledged is the last one that the server has acknowledged.
 	Sequence, Acknowledged int64
 	// Oldest is the number of the oldest retained change, or Sequence+1 if there is none.

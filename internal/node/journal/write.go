@@ -24,6 +24,7 @@ type request struct {
 	durable bool
 	// reservation is that of WithReservation.
 	reservation uint64
+	needsDisk   bool // it has raised Totals.ActiveDisk
 	err         error
 	done        chan struct{} // closed when err is final
 }
@@ -55,6 +56,9 @@ func (j *Journal) commit(ctx context.Context, durable bool, do func(context.Cont
 	for {
 		select {
 		case <-r.done:
+			if r.err == nil && r.needsDisk && j.opt.ProvideDisk != nil {
+				j.opt.ProvideDisk(j.Totals().ActiveDisk)
+			}
 			return r.err
 		case j.lead <- struct{}{}:
 			j.runBatch(ctx)
@@ -153,6 +157,7 @@ func (j *Journal) runOne(ctx context.Context, r *request, sums *Totals, shared b
 	if err != nil {
 		*sums = before
 	}
+	r.needsDisk = sums.ActiveDisk > before.ActiveDisk
 	sums.noteAdmission(r.reservation, &before)
 	if !shared {
 		return err

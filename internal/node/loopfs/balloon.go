@@ -44,12 +44,12 @@ func (s Disk) Surplus() int64 {
 	if err != nil || s.size != 0 || !HasImage(filepath.Dir(s.image)) {
 		return 0
 	}
-	return surplus(inside, Growable(Settings{DataDir: filepath.Dir(s.image)}))
+	return surplus(inside, Growable(Settings{DataDir: filepath.Dir(s.image)}), s.headroom)
 }
 
 // surplus is the counterpart of growth.
-func surplus(inside, outside int64) int64 {
-	extra := inside - min(headroom, (inside+outside)/2)
+func surplus(inside, outside, headroom int64) int64 {
+	extra := inside - min(max(MinHeadroom, headroom), (inside+outside)/2)
 	if extra < maxSurplus {
 		return 0
 	}

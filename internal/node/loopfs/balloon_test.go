@@ -13,10 +13,11 @@ func TestGrowthAndShrinkingSettle(t *testing.T) {
 	random := rand.New(rand.NewPCG(1, 2))
 	for range 10_000 {
 		inside, outside := random.Int64N(1<<random.IntN(42)), random.Int64N(1<<random.IntN(42))
-		if less := surplus(inside, outside); less > 0 && growth(inside-less, outside+less, 0) > 0 {
+		headroom := random.Int64N(1 << random.IntN(42))
+		if less := surplus(inside, outside, headroom); less > 0 && growth(inside-less, outside+less, 0, headroom) > 0 {
 			t.Fatalf("with %d bytes inside and %d outside, the image shrinks and grows again", inside, outside)
 		}
-		if more := growth(inside, outside, 0); more > 0 && surplus(inside+more, outside-more) > 0 {
+		if more := growth(inside, outside, 0, headroom); more > 0 && surplus(inside+more, outside-more, headroom) > 0 {
 			t.Fatalf("with %d bytes inside and %d outside, the image grows and shrinks again", inside, outside)
 		}
 	}

@@ -31,8 +31,9 @@ type Disk struct {
 	// image is the backing file and node is the mount point. Both are absolute and free of symbolic links.
 	image, node string
 	// size is the desired size of the file system in bytes. 0 lets it grow on demand.
-	size int64
-	log  *slog.Logger
+	size     int64
+	headroom int64
+	log      *slog.Logger
 }
 
 // minImageBytes is the minimum size that mkfs.xfs accepts plus a margin, in bytes.
@@ -51,6 +52,8 @@ type Settings struct {
 	Mode string
 	// Size is the image's size in bytes. 0 lets it grow on demand.
 	Size int64
+	// Headroom is the free space in bytes that a growing image keeps, if that is more than MinHeadroom.
+	Headroom int64
 }
 
 // Of returns the disk of a data directory, which must exist.
@@ -60,7 +63,7 @@ func Of(cfg Settings, log *slog.Logger) (Disk, error) {
 		return Disk{}, fmt.Errorf("find data directory: %w", err)
 	}
 	return Disk{
-		image: filepath.Join(dir, imageFile), node: filepath.Join(dir, "node"), size: cfg.Size, log: log,
+		image: filepath.Join(dir, imageFile), node: filepath.Join(dir, "node"), size: cfg.Size, headroom: cfg.Headroom, log: log,
 	}, nil
 }
 
@@ -191,14 +194,30 @@ func (s Disk) format(ctx context.Context, size int64) error {
 		return err
 	}
 	// The sector size matches the loop device's block size. Smaller sectors would cause read-modify-write cycles.
-	// Growth adds allocation groups of the same size, so two large ones keep their number low.
-	if err := runTool(ctx, mkfs, "-q", "-m", "reflink=1", "-d", "agcount=2", "-s", fmt.Sprintf("size=%d", loopBlock), s.unfinished()); err != nil {
+	args := append(s.geometry(size), "-q", "-m", "reflink=1", "-s", fmt.Sprintf("size=%d", loopBlock), s.unfinished())
+	if err := runTool(ctx, mkfs, args...); err != nil {
 		return err
 	}
 	if err := allocate(s.unfinished(), 0); err != nil && !errors.Is(err, unix.EOPNOTSUPP) { // after mkfs, which punches holes
 		return err
 	}
 	return nil
+}
+
+// geometry returns the arguments of mkfs.xfs for what a file system retains when it grows.
+func (s Disk) geometry(size int64) []string {
+	const (
+		maxGroup = 512 << 30 // XFS allows 1 TiB
+		// mkfs.xfs gives the log 1/logPart of the size, and at least minLog.
+		logPart, minLog, maxLog = 2048, 64 << 20, 1 << 30
+	)
+	// Growth adds allocation groups of the same size, so two large ones keep their number low.
+	args := []string{"-d", fmt.Sprintf("agcount=%d", max(2, size/maxGroup+1))}
+	free, _ := hoststat.FreeBytes(filepath.Dir(s.image)) // 0 after an error
+	if log := min(free/logPart, maxLog); s.size == 0 && log > minLog {
+		args = append(args, "-l", fmt.Sprintf("size=%dm", log>>20))
+	}
+	return args
 }
 
 // sizeFor returns the size of a new image for data bytes of files.
@@ -214,7 +233,7 @@ func (s Disk) sizeFor(data int64) (int64, error) {
 	if need := data + 2*minImageBytes; free < need {
 		return 0, errdefs.Exhaustedf("%s are free in %s: an image needs at least %s", types.FormatBytes(free), dir, types.FormatBytes(need))
 	}
-	return (data + min(initialBytes, (free-data)/2)) / growthUnit * growthUnit, nil
+	return (data + min(max(initialBytes, free/maxGrowth), maxInitial, (free-data)/2)) / growthUnit * growthUnit, nil
 }
 
 // checkSpace checks that the host's disk has space for the image to grow to its full size. Otherwise guests would lose data: the image's file

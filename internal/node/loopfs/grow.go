@@ -16,11 +16,14 @@ import (
 )
 
 const (
-	// headroom is the free space in bytes that a growing image keeps. It is the default size of a sandbox's disk, which a guest can
-	// allocate in one call. It is also all that guests can write while the daemon is down.
-	headroom = 10 << 30
-	// initialBytes is the size of a new image on a disk with enough space.
-	initialBytes = 12 << 30
+	// The headroom is the free space in bytes that a growing image keeps. It is all that guests can allocate at once, or write while the
+	// daemon is down. MinHeadroom is the default size of a sandbox's disk. MaxHeadroom limits the time for which one growth blocks the
+	// image's writes.
+	MinHeadroom, MaxHeadroom = 10 << 30, 512 << 30
+	// initialBytes is the smallest size of a new image on a disk with enough space. On a large disk, it has 1/maxGrowth of the space, up
+	// to maxInitial. Growth retains the size of XFS's allocation groups, and hundreds of them slow it down.
+	initialBytes, maxInitial = 12 << 30, MaxHeadroom
+	maxGrowth                = 10
 	// growthUnit is the granularity of sizes, in bytes.
 	growthUnit = 64 << 20
 
@@ -66,17 +69,17 @@ func (s Disk) Grow(ctx context.Context, need int64) error {
 
 func (s Disk) shortfall(need int64) (int64, error) {
 	inside, err := hoststat.FreeBytes(s.node)
-	return growth(inside, Growable(Settings{DataDir: filepath.Dir(s.image)}), need), err
+	return growth(inside, Growable(Settings{DataDir: filepath.Dir(s.image)}), need, s.headroom), err
 }
 
 // growth returns by how many bytes an image must grow. inside is free in the image, and outside on the host's disk. Beyond need, the image
 // takes at most about half of what is left, because the server's files are outside it.
-func growth(inside, outside, need int64) int64 {
-	keep := min(headroom, max(0, inside+outside-need)/2)
+func growth(inside, outside, need, headroom int64) int64 {
+	keep := min(max(MinHeadroom, headroom), max(0, inside+outside-need)/2)
 	if inside >= need+keep {
 		return 0
 	}
-	more := need + keep - inside + keep/8 + need/32 // a margin for later writes, and one for XFS's metadata
+	more := need + keep - inside + min(keep, MinHeadroom)/8 + need/32 // a margin for later writes, and one for XFS's metadata
 	return min(more/growthUnit+1, outside/growthUnit) * growthUnit
 }
 

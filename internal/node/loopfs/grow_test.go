@@ -1,12 +1,15 @@
 package loopfs
 
 import (
+	"context"
 	"errors"
 	"log/slog"
 	"math/rand/v2"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
+	"strconv"
 	"testing"
 
 	"golang.org/x/sys/unix"
@@ -46,14 +49,14 @@ func TestGrowthStaysOnTheDisk(t *testing.T) {
 	random := rand.New(rand.NewPCG(1, 2))
 	size := func() int64 { return random.Int64N(1 << random.IntN(42)) }
 	for range 10_000 {
-		inside, outside, need := size(), size(), size()
-		more := growth(inside, outside, need)
+		inside, outside, need, headroom := size(), size(), size(), size()
+		more := growth(inside, outside, need, headroom)
 		switch {
 		case more < 0 || more > outside || more%growthUnit != 0:
 			t.Fatalf("growth(%d, %d, %d) = %d", inside, outside, need, more)
 		case inside+more < need && more+growthUnit <= outside:
 			t.Fatalf("growth(%d, %d, %d) = %d, which is too little", inside, outside, need, more)
-		case growth(inside+more, outside-more, need) != 0:
+		case growth(inside+more, outside-more, need, headroom) != 0:
 			t.Fatalf("growth(%d, %d, %d) = %d, and the image grows again", inside, outside, need, more)
 		}
 	}
@@ -83,6 +86,26 @@ func TestImageGrows(t *testing.T) {
 	}
 	if cfg.Size = 40 << 30; Growable(cfg) != 0 {
 		t.Error("an image of a fixed size can grow")
+	}
+}
+
+// TestImageOnALargeDisk checks that an image which fills its disk has few allocation groups, and a log for that size.
+func TestImageOnALargeDisk(t *testing.T) {
+	s, cfg := onExt4(t, "512G")
+	prepare(t, cfg)
+	t.Cleanup(func() { _ = s.Purge(context.WithoutCancel(t.Context())) })
+	if err := s.Grow(t.Context(), 1<<40); err != nil {
+		t.Fatal(err)
+	}
+	out, err := exec.CommandContext(t.Context(), "xfs_growfs", "-n", s.node).Output()
+	found := regexp.MustCompile(`(?s)agcount=(\d+).*\nlog .*?blocks=(\d+)`).FindStringSubmatch(string(out))
+	if err != nil || found == nil {
+		t.Fatalf("%v: %s", err, out)
+	}
+	groups, _ := strconv.Atoi(found[1])
+	blocks, _ := strconv.Atoi(found[2])
+	if log := blocks * loopBlock >> 20; groups > 2*maxGrowth+1 || log < 250 {
+		t.Errorf("%d allocation groups and a log of %d MiB", groups, log)
 	}
 }
 
