@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/cloister-dev/cloister/internal/daemon/config"
+	"github.com/cloister-dev/cloister/internal/node/guestnet"
 )
 
 // TestVolumesExcludeReservedDisk checks that volumes cannot use reserved-disk.
@@ -14,6 +15,16 @@ func TestVolumesExcludeReservedDisk(t *testing.T) {
 	if free, err := m.freeForVolumes(m.cfg.DataDir); err != nil || free >= 0 {
 		t.Errorf("%d bytes, %v", free, err)
 	}
+}
+
+// TestNetworkPoolFitsTheRange uses the default pool-max of 96 CPUs with the smallest range.
+func TestNetworkPoolFitsTheRange(t *testing.T) {
+	cfg := &config.Config{NetworkRange: "10.231.0.0/24", PoolMax: 384}
+	m, err := guestnet.New(guestnet.Config{Range: cfg.Range(), Name: "t1e2s3", PoolSize: networkPool(cfg)})
+	if err != nil {
+		t.Fatal(err)
+	}
+	m.Close()
 }
 
 func TestRestartInAShortageRetainsTheDiskCapacity(t *testing.T) {

@@ -111,9 +111,9 @@ type Config struct {
 	SandboxDisk         Size          `name:"sandbox-disk" common:"yes" help:"default disk size per sandbox, if the template sets none"`
 	MaxTimeout          time.Duration `name:"max-timeout" common:"yes" help:"maximum sandbox timeout that one request may set"`
 	PoolMin             int           `name:"pool-min" help:"minimum number of warm sandboxes for each template in use"`
-	PoolMax             int           `name:"pool-max" help:"maximum number of warm sandboxes per template; 0 disables the warm pool"`
-	PrestartedSentries  int           `name:"parked-sentries" help:"maximum number of prestarted gVisor processes for cold starts, about 7 MiB each; the actual number follows recent peak demand; 0 disables them"`
-	ResidentGuests      int           `name:"standing-guests" help:"maximum number of paused sandboxes that stay in RAM for a minute, for fast resume; applies to sandboxes that use up to 256 MiB, while enough memory is free; 0 disables it"`
+	PoolMax             int           `name:"pool-max" help:"maximum number of warm sandboxes per template; 0 disables the warm pool; above 8 CPUs, the default grows in proportion"`
+	PrestartedSentries  int           `name:"parked-sentries" help:"maximum number of prestarted gVisor processes for cold starts, about 7 MiB each; the actual number follows recent peak demand; 0 disables them; above 8 CPUs, the default grows in proportion"`
+	ResidentGuests      int           `name:"standing-guests" help:"maximum number of paused sandboxes that stay in RAM for a minute, for fast resume; applies to sandboxes that use up to 256 MiB, while enough memory is free; 0 disables it; above 8 CPUs, the default grows in proportion"`
 	GVisorKVM           bool          `name:"gvisor-kvm" help:"boot sandboxes on gVisor's KVM platform, for bare-metal hosts; the server restores their memory only on nodes with this setting"`
 	MaxConcurrentStarts int           `name:"starts-at-once" help:"maximum number of concurrent cold starts; 0 means twice the number of CPUs"`
 	KernelDir           string        `name:"kernel-dir" help:"directory whose boot and lib/modules contain the guest kernel for the qemu engine; / uses the host's kernel packages"`

@@ -4,6 +4,7 @@ import (
 	"flag"
 	"os"
 	"path/filepath"
+	"runtime"
 	"strings"
 	"testing"
 	"time"
@@ -63,6 +64,29 @@ func TestDefaultsAreValid(t *testing.T) {
 	}
 	if c.CacheDir != "/var/lib/cloister/cache" || c.PublicAPIURL != "http://127.0.0.1:3000" {
 		t.Errorf("derived settings: cache-dir %q, public-api-url %q", c.CacheDir, c.PublicAPIURL)
+	}
+}
+
+func TestPoolsFollowTheCPUs(t *testing.T) {
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(0))
+	for _, tc := range []struct {
+		cpus int
+		args []string
+		want [3]int
+	}{
+		{2, nil, [3]int{32, 12, 8}},
+		{8, nil, [3]int{32, 12, 8}},
+		{96, nil, [3]int{384, 144, 96}},
+		{96, []string{"--pool-max", "32", "--standing-guests", "0"}, [3]int{32, 144, 0}},
+	} {
+		runtime.GOMAXPROCS(tc.cpus)
+		c, err := load(t, nil, tc.args...)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got := [3]int{c.PoolMax, c.PrestartedSentries, c.ResidentGuests}; got != tc.want {
+			t.Errorf("%d CPUs with %q: %v, want %v", tc.cpus, tc.args, got, tc.want)
+		}
 	}
 }
 

@@ -11,12 +11,15 @@ import (
 	"net/url"
 	"os"
 	"path/filepath"
+	"runtime"
 	"slices"
 	"strings"
 
 	"github.com/agext/levenshtein"
 	"github.com/spf13/pflag"
 	"go.yaml.in/yaml/v3"
+
+	"github.com/cloister-dev/cloister/internal/core/types"
 )
 
 // envName is the environment variable of a setting.
@@ -28,6 +31,9 @@ func envName(name string) string {
 // name the setting, the value and the valid values.
 func Load(flags *pflag.FlagSet, environ []string) (*Config, error) {
 	c := Default()
+	for _, size := range []*int{&c.PoolMax, &c.PrestartedSentries, &c.ResidentGuests} {
+		*size = types.ScaleByCPUs(*size, runtime.GOMAXPROCS(0))
+	}
 	set := pflag.NewFlagSet("settings", pflag.ContinueOnError)
 	c.register(set)
 	c.OverlayRange = "" // to detect whether it is set

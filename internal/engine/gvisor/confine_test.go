@@ -41,6 +41,11 @@ func TestProcessesMatchTheSecurityModel(t *testing.T) {
 		name, _, _ := strings.Cut(string(line), "\x00")
 		byName[name] = pid
 	}
+	for _, pid := range []int{guests[0].PID, recordedServers(e.bundle(s.ID))[0], files.OS().Pid, byName["cloister-bases"]} {
+		if env, err := os.ReadFile(fmt.Sprintf("/proc/%d/environ", pid)); !strings.Contains(string(env), "GOMAXPROCS=") {
+			t.Errorf("process %d has threads for all of the host's CPUs: its environment is %q, %v", pid, env, err)
+		}
+	}
 	for _, name := range []string{"cloister-bases", sentryproto.LauncherName} {
 		confinetest.Check(t, name, byName[name])
 	}

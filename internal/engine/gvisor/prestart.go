@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"net"
 	"os"
+	"runtime"
 	"slices"
 	"strings"
 	"sync"
@@ -62,13 +63,13 @@ func (e *Engine) Prestart(ctx context.Context, milliCPU int64) error {
 	e.pool.mu.Lock()
 	e.pool.sentries = append(e.pool.sentries, p)
 	e.pool.mu.Unlock()
-	if err := e.launcher.setPrestartedServers(prestartedServers); err != nil {
+	if err := e.launcher.setPrestartedServers(types.ScaleByCPUs(prestartedServers, runtime.GOMAXPROCS(0))); err != nil {
 		return fmt.Errorf("prestart mount servers: %w", err)
 	}
 	return nil
 }
 
-// prestartedServers is the number of prestarted mount servers.
+// prestartedServers is the number of prestarted mount servers on a small host.
 const prestartedServers = 2
 
 func (e *Engine) prestart(ctx context.Context, id types.SandboxID, milliCPU int64) (*prestartedSentry, error) {

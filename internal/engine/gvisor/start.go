@@ -313,7 +313,7 @@ func (s *startOp) spawn(ctx context.Context, files []*os.File, numbered map[int]
 		}
 		numbered[sentryproto.CheckpointFile] = s.files.Sock
 	}
-	req := &sentryproto.StartRequest{ID: string(s.spec.ID), Flags: s.flags(), Spec: s.oci, Bundle: s.bundle, Mounts: s.mountConfs()}
+	req := &sentryproto.StartRequest{ID: string(s.spec.ID), Flags: s.flags(), Spec: s.oci, Bundle: s.bundle, Mounts: s.mountConfs(), CPUs: guestCPUs(s.spec.Limits.MilliCPU)}
 	parent, done := s.launcher()
 	defer done()
 	err := s.killable(ctx, func() (err error) {

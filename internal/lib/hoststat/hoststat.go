@@ -5,11 +5,19 @@ import (
 	"bytes"
 	"fmt"
 	"os"
+	"runtime"
 	"strconv"
 	"strings"
 
 	"golang.org/x/sys/unix"
 )
+
+// HelperProcs is the GOMAXPROCS of a process that serves one sandbox's files.
+const HelperProcs = 8
+
+// LimitProcs returns the variable that limits a Go process to n of the host's CPUs. Without it, the runtime allocates threads and caches for
+// all of them.
+func LimitProcs(n int) string { return "GOMAXPROCS=" + strconv.Itoa(min(n, runtime.NumCPU())) }
 
 // Space is the size of a file system, in bytes. Blocks that are reserved for root are neither used nor free.
 type Space struct{ Total, Used, Free int64 }

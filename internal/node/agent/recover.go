@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"runtime"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -17,7 +18,7 @@ import (
 )
 
 const (
-	// recoverConcurrency is how many sandboxes are recovered concurrently.
+	// recoverConcurrency is how many sandboxes are recovered concurrently on a small host.
 	recoverConcurrency = 16
 	// adoptTimeout limits the health check of an adopted sandbox.
 	adoptTimeout = 2 * time.Second
@@ -54,7 +55,7 @@ func (a *Agent) Recover(ctx context.Context) error {
 		unknown[g.ID] = g
 	}
 	g, gctx := errgroup.WithContext(ctx)
-	g.SetLimit(recoverConcurrency)
+	g.SetLimit(types.ScaleByCPUs(recoverConcurrency, runtime.GOMAXPROCS(0)))
 	for i := range recs {
 		guest := unknown[recs[i].ID]
 		delete(unknown, recs[i].ID)
@@ -179,7 +180,7 @@ func (a *Agent) StopAll(ctx context.Context, reason string) error {
 	all := a.instances()
 	errs := make([]error, len(all))
 	var g errgroup.Group
-	g.SetLimit(recoverConcurrency)
+	g.SetLimit(types.ScaleByCPUs(recoverConcurrency, runtime.GOMAXPROCS(0)))
 	for i, in := range all {
 		g.Go(func() error {
 			errs[i] = a.stopOne(ctx, in, reason) // continue after errors

@@ -2,8 +2,8 @@
 // firewall rules that enforce its policy.
 //
 // It owns the links named "clo" + node + index, the nftables tables "inet cloister_<node>" and "inet cloister-interlock-<node>-*", one
-// unreachable route for the node's range, and a local route for the egress filter. Its only other change is to enable
-// net.ipv4.ip_forward, which it never disables. It must not depend on engines, records or the API. Callers persist Attachments and pass
+// unreachable route for the node's range, and a local route for the egress filter. Its only other changes are a udev rule, and to
+// enable net.ipv4.ip_forward, which it never disables. It must not depend on engines, records or the API. Callers persist Attachments and pass
 // them to Adopt after a restart.
 //
 // Namespaces are neither named nor mounted. A file descriptor of this process keeps a namespace alive until its guest runs, and the guest's
@@ -11,6 +11,6 @@
 // elements, which Sweep removes.
 //
 // At startup, call New, Adopt for each running sandbox, Sweep, and then Run concurrently with everything else. A Manager is safe for
-// concurrent use. Lock order: firewall.mu is taken with no other lock held. Manager.mu is taken last and is never held across a system
-// call.
+// concurrent use. Lock order: firewall.mu is taken with no other lock held. firewall.batchMu and Manager.mu are taken last, and are never
+// held across a system call.
 package guestnet

@@ -8,6 +8,7 @@ import (
 	"math/rand/v2"
 	"net/netip"
 	"os"
+	"runtime"
 	"sync"
 
 	"github.com/vishvananda/netlink"
@@ -83,6 +84,8 @@ type Usage struct {
 	Attached, Ready, Capacity int
 }
 
+const minBuilders, maxBuilders = 4, 16
+
 // slot is one created network.
 type slot struct {
 	index int
@@ -97,7 +100,7 @@ type Manager struct {
 	host netns.NsHandle
 	wire *wire
 	fw   *firewall
-	// builders limits how many threads create networks concurrently. The kernel serializes them anyway.
+	// builders limits how many threads create networks concurrently. The kernel serializes much of that work.
 	builders chan struct{}
 	// wake triggers a check of the pool in Run.
 	wake chan struct{}
@@ -160,7 +163,7 @@ func New(cfg Config) (*Manager, error) {
 		cfg: cfg, plan: p, log: log, host: host,
 		wire:     &wire{plan: p, host: host, nl: nl, mtu: cfg.MTU},
 		fw:       newFirewall(rules, cfg.MaxAllConnections, host),
-		builders: make(chan struct{}, 4),
+		builders: make(chan struct{}, min(types.ScaleByCPUs(minBuilders, runtime.GOMAXPROCS(0)), maxBuilders)),
 		wake:     make(chan struct{}, 1),
 		indexes:  newIndexAllocator(1, p.capacity(), rand.IntN(p.capacity())), //nolint:gosec // not a secret: spreads the addresses
 		attached: make(map[types.SandboxID]*slot),

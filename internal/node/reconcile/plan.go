@@ -209,7 +209,7 @@ func (p *planner) unfinished(b *SandboxState) {
 	}
 }
 
-// prestart prestarts sentries, one at a time and only when no other start is pending.
+// prestart prestarts sentries, only when no other start or prestart is pending.
 func (p *planner) prestart() {
 	s := p.state
 	k, quiet := s.Sentries, prestartQuiet

@@ -3,9 +3,13 @@ package warmpool
 import (
 	"context"
 	"log/slog"
+	"runtime"
 	"sync"
 	"time"
 
+	"golang.org/x/sync/errgroup"
+
+	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/engine"
 )
 
@@ -85,18 +89,23 @@ func (l *SentryPool) Bytes() int64 {
 	return l.Parker.PrestartedBytes()
 }
 
-// Prestart prestarts one sentry.
+// Prestart prestarts one sentry, or on a large host several concurrently.
 func (l *SentryPool) Prestart(ctx context.Context) {
 	l.mu.Lock()
 	cpu, mine := l.cpu, l.Parker != nil && !l.busy
 	l.busy = l.busy || mine
+	wanted := l.wanted(l.Max)
 	l.mu.Unlock()
 	if !mine {
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, l.Timeout)
 	defer cancel()
-	err := l.Parker.Prestart(ctx, cpu)
+	var wave errgroup.Group
+	for range max(1, min(types.ScaleByCPUs(1, runtime.GOMAXPROCS(0)), wanted-l.Parker.Prestarted(cpu))) {
+		wave.Go(func() error { return l.Parker.Prestart(ctx, cpu) })
+	}
+	err := wave.Wait()
 	l.mu.Lock()
 	l.busy = false
 	if err != nil {

@@ -1,9 +1,14 @@
 package warmpool
 
 import (
+	"context"
+	"runtime"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/cloister-dev/cloister/internal/engine"
 )
 
 // TestPrestartAfterBurst checks that the number of prestarted sentries follows the largest burst for a few minutes.
@@ -35,6 +40,39 @@ func TestPrestartAfterBurst(t *testing.T) {
 		}
 		want("after more than there may be", 12)
 	})
+}
+
+// slowParker needs a second for each prestart.
+type slowParker struct {
+	engine.Prestarter
+	have atomic.Int64
+}
+
+func (p *slowParker) Prestarted(int64) int { return int(p.have.Load()) }
+
+func (p *slowParker) Prestart(context.Context, int64) error {
+	<-time.After(time.Second)
+	p.have.Add(1)
+	return nil
+}
+
+func TestPrestartsFollowTheCPUs(t *testing.T) {
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(0))
+	for cpus, want := range map[int]time.Duration{2: 30 * time.Second, 96: 3 * time.Second} {
+		runtime.GOMAXPROCS(cpus)
+		synctest.Test(t, func(t *testing.T) {
+			l, start := &SentryPool{Parker: &slowParker{}, Max: 100, Timeout: time.Minute}, time.Now()
+			for range 30 {
+				l.Launched(1000, true)
+			}
+			for l.State().Have < 30 {
+				l.Prestart(t.Context())
+			}
+			if took := time.Since(start); took != want || l.State().Have != 30 {
+				t.Errorf("%d CPUs: %d sentries after %s, want 30 after %s", cpus, l.State().Have, took, want)
+			}
+		})
+	}
 }
 
 // A fork of ten is one burst, also on a host where it takes more than a second.

@@ -25,7 +25,7 @@ type Limits struct {
 	EndedMax int
 	// ImageDirs are the host directories that any caller may build templates from and push them to.
 	ImageDirs []string
-	// MaxBuilds limits the concurrent builds and pushes of one project for each node: 20 by default. All projects share twice as many.
+	// MaxBuilds limits the concurrent builds and pushes of one project for each small node: 20 by default. All projects share twice as many.
 	// Pulls have as many slots again.
 	MaxBuilds int
 	// MaxUpload and MaxUploads limit one upload and all uploads of a project, in bytes: 8 GiB and 32 GiB by default. All projects share twice the latter.

@@ -233,6 +233,20 @@ func (f *NodeTable) Record(id types.NodeID) (n types.Node, ok bool) {
 	return n, true
 }
 
+// Scale returns a limit of concurrency for a node. n is that for a small one, and for one whose size is unknown.
+func (f *NodeTable) Scale(id types.NodeID, n int) int {
+	node, _ := f.Record(id)
+	return types.ScaleByCPUs(n, int(node.Machine.MilliCPU/1000))
+}
+
+// SchedulableSize returns how many small nodes the schedulable ones are worth.
+func (f *NodeTable) SchedulableSize() (size int) {
+	for _, id := range f.Schedulable() {
+		size += f.Scale(id, 1)
+	}
+	return size
+}
+
 // Compatibility returns the properties of a node that its checkpoints depend on, or nil if the node is unknown.
 func (f *NodeTable) Compatibility(id types.NodeID) *types.Compatibility {
 	f.mu.Lock()

@@ -19,7 +19,7 @@ import (
 )
 
 const (
-	// maxConcurrentExpiries limits the concurrent expiries on one node, so that they do not starve creates.
+	// maxConcurrentExpiries limits the concurrent expiries on a small node, so that they do not starve creates.
 	maxConcurrentExpiries = 16
 	// quiescePoll is the minimum interval between checks that every proxy has reported. Many sandboxes may be checking concurrently.
 	quiescePoll = time.Millisecond
@@ -88,11 +88,11 @@ func (e *Expiries) of(b *types.Sandbox) (last time.Time, working bool) {
 }
 
 // slot waits until a node is below its limit of concurrent expiries.
-func (e *Expiries) slot(ctx context.Context, node types.NodeID) (release func(), err error) {
+func (e *Expiries) slot(ctx context.Context, node types.NodeID, limit int) (release func(), err error) {
 	e.mu.Lock()
 	at := e.slots[node]
-	if at == nil {
-		at = make(chan struct{}, maxConcurrentExpiries)
+	if cap(at) != limit {
+		at = make(chan struct{}, limit)
 		e.slots[node] = at
 	}
 	e.mu.Unlock()
@@ -231,7 +231,7 @@ func (c *Manager) runExpiry(ctx context.Context, d Decision, command func(contex
 			return err
 		}
 	}
-	free, err := c.Expiries.slot(ctx, box.NodeID)
+	free, err := c.Expiries.slot(ctx, box.NodeID, c.cluster.Nodes.Scale(box.NodeID, maxConcurrentExpiries))
 	if err != nil {
 		return fmt.Errorf("wait for node %s: %w", box.NodeID, err)
 	}

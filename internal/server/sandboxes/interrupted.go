@@ -15,7 +15,7 @@ import (
 )
 
 const (
-	// maxResumesPerNode limits the concurrent resumes of interrupted sandboxes on a node.
+	// maxResumesPerNode limits the concurrent resumes of interrupted sandboxes on a small node.
 	maxResumesPerNode = 8
 	// A failed resume is retried after a delay that doubles between these limits.
 	minResumeRetry, maxResumeRetry = time.Second, 10 * time.Minute
@@ -81,13 +81,13 @@ func (s *interruptedSet) nodes() map[types.NodeID]bool {
 	return out
 }
 
-// take marks the sandboxes that are due on the usable nodes as in flight, and returns them. It leaves a sandbox to the operation that holds it.
-func (s *interruptedSet) take(usable map[types.NodeID]bool, held func(types.SandboxID) bool, now time.Time) map[types.SandboxID]*resumeAttempts {
+// take marks the sandboxes that are due as in flight, up to the limit of each node, and returns them. It leaves a sandbox to the operation that holds it.
+func (s *interruptedSet) take(limits map[types.NodeID]int, held func(types.SandboxID) bool, now time.Time) map[types.SandboxID]*resumeAttempts {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	due := map[types.SandboxID]*resumeAttempts{}
 	for id, a := range s.waiting {
-		if usable[a.node] && a.settled && !a.inFlight && !a.retryAt.After(now) && s.active[a.node] < maxResumesPerNode && !held(id) {
+		if a.settled && !a.inFlight && !a.retryAt.After(now) && s.active[a.node] < limits[a.node] && !held(id) {
 			s.active[a.node]++
 			a.inFlight, due[id] = true, a
 		}
@@ -125,11 +125,13 @@ func (c *Manager) resumeInterrupted(ctx context.Context) {
 		case <-tick.C:
 		case <-c.interrupted.changed:
 		}
-		usable := c.interrupted.nodes()
-		for node := range usable { // after a restore, the records may not show a later recovery
-			usable[node] = !c.cluster.Restoring.Load() && c.cluster.Nodes.IsReporting(node) && !c.cluster.Nodes.IsEvacuating(node)
+		limits := map[types.NodeID]int{}
+		for node := range c.interrupted.nodes() { // after a restore, the records may not show a later recovery
+			if !c.cluster.Restoring.Load() && c.cluster.Nodes.IsReporting(node) && !c.cluster.Nodes.IsEvacuating(node) {
+				limits[node] = c.cluster.Nodes.Scale(node, maxResumesPerNode)
+			}
 		}
-		for id, a := range c.interrupted.take(usable, c.cluster.Locks.Held, time.Now()) {
+		for id, a := range c.interrupted.take(limits, c.cluster.Locks.Held, time.Now()) {
 			resumes.Go(func() {
 				err := c.Continue(ctx, id)
 				c.reportResume(ctx, id, a.node, c.interrupted.finish(a, time.Now()), err)

@@ -33,6 +33,8 @@ type Node struct {
 
 	ID       types.NodeID
 	Capacity types.Resources
+	// CPUs is the size of its host, or 0 for an unknown one.
+	CPUs int64
 	// Address is the HOST:PORT at which other members reach it, or empty.
 	Address string
 	// NoEgressFilter means that it does not announce outbound rules, as nodes of earlier versions.

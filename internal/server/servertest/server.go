@@ -144,7 +144,7 @@ func (c *Cluster) Register(tb testing.TB, n *Node) {
 		NodeId: string(n.ID), Name: "node-" + string(n.ID), Version: "test", Architecture: "amd64", Kernel: "6.1",
 		Address: n.Address, Engines: engines, CpuFeatures: n.CPUFeatures, Capacity: resources(n.Capacity), ImageDigests: images, Rights: rights,
 		CheckpointIds: n.Checkpoints(), ReplicaIds: n.Replicas(), NetworkPrefixes: n.NetworkConfig().GetPrefixes(), MissingEngines: n.MissingEngines,
-		Projects: n.ContainerProjects,
+		Projects: n.ContainerProjects, Machine: resources(types.Resources{MilliCPU: 1000 * n.CPUs}),
 	})
 	if err != nil {
 		tb.Fatal(err)

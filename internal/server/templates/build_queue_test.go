@@ -62,6 +62,33 @@ func TestBuildQueue(t *testing.T) {
 	})
 }
 
+func TestLargeNodeRunsMoreBuilds(t *testing.T) {
+	for cpus, want := range map[int64]int{0: 20, 2: 20, 32: 80} {
+		synctest.Test(t, func(t *testing.T) {
+			c := servertest.NewCluster(t, nil)
+			c.Node.CPUs = cpus
+			c.Register(t, c.Node)
+			if err := c.Report(t, c.Node, true); err != nil {
+				t.Fatal(err)
+			}
+			ctx, stop := context.WithCancel(t.Context())
+			done := make(chan error)
+			go func() { done <- c.Run(ctx) }()
+			defer func() { stop(); <-done }()
+			before := len(c.Node.Requests())
+			for i := range 100 {
+				if _, _, err := c.Templates.BuildTemplate(t.Context(), templates.BuildSpec{Name: fmt.Sprint("t", i), Recipe: servertest.RecipeFrom("a")}); err != nil {
+					t.Fatal(err)
+				}
+			}
+			synctest.Wait()
+			if got := len(c.Node.Requests()) - before; got != want {
+				t.Errorf("a node with %d CPUs got %d builds, want %d", cpus, got, want)
+			}
+		})
+	}
+}
+
 func TestBuildOfADeadNodeFails(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := servertest.NewCluster(t, nil)

@@ -22,7 +22,7 @@ const maxTracked = 1024
 type Builds struct {
 	// started is signaled when ready has a task. It has capacity 1.
 	started chan struct{}
-	// perNode is the number of slots that each node adds to each lane. nodes counts the nodes, and is called under mu.
+	// perNode is the number of slots that each small node adds to each lane. nodes counts a large node as several, and is called under mu.
 	perNode int
 	nodes   func() int
 

@@ -56,7 +56,7 @@ func New(cl *cluster.Cluster, records TemplateRecords, uploadDir string, uploadS
 	uploads := &Uploads{cl: cl, files: upload.New(uploadDir, limits), secret: uploadSecret}
 	c := &Manager{
 		templates: ts, Uploads: uploads, Popular: newPopular(),
-		builder: &builder{templates: ts, uploads: uploads, Builds: newBuilds(2*cl.Limits.MaxBuilds, func() int { return len(cl.Nodes.Schedulable()) })},
+		builder: &builder{templates: ts, uploads: uploads, Builds: newBuilds(2*cl.Limits.MaxBuilds, cl.Nodes.SchedulableSize)},
 	}
 	cl.Nodes.SetAudiences(metered.index.audiences)
 	c.repulls.Detached, c.requeue = true, c.startAgain

@@ -15,6 +15,7 @@ import (
 
 	"github.com/cloister-dev/cloister/internal/lib/closefds"
 	"github.com/cloister-dev/cloister/internal/lib/confine"
+	"github.com/cloister-dev/cloister/internal/lib/hoststat"
 	"github.com/cloister-dev/cloister/internal/lib/sparse"
 )
 
@@ -48,7 +49,7 @@ type copier struct {
 
 func startCopier(ctx context.Context, program string, out *os.File, sources []*os.File) (c *copier, err error) {
 	c = &copier{cmd: exec.CommandContext(ctx, program)}
-	c.cmd.Args, c.cmd.Env = []string{copierName, strconv.Itoa(len(sources))}, []string{}
+	c.cmd.Args, c.cmd.Env = []string{copierName, strconv.Itoa(len(sources))}, []string{hoststat.LimitProcs(hoststat.HelperProcs)}
 	c.cmd.ExtraFiles, c.cmd.Stdout = append([]*os.File{out}, sources...), &c.out
 	c.cmd.SysProcAttr = &unix.SysProcAttr{Setsid: true}
 	if os.Geteuid() == 0 { // a copier that confines itself fails without them

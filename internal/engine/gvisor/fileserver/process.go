@@ -15,6 +15,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/engine/cgroup"
 	"github.com/cloister-dev/cloister/internal/lib/closefds"
 	"github.com/cloister-dev/cloister/internal/lib/confine"
+	"github.com/cloister-dev/cloister/internal/lib/hoststat"
 )
 
 const (
@@ -147,7 +148,7 @@ func (p *Process) start(ctx context.Context, sock *os.File, files map[string]*os
 	}
 	cmd := exec.CommandContext(ctx, p.program) //nolint:gosec // this binary or the sentry
 	cmd.Args = []string{Name, string(raw)}
-	cmd.Env = []string{}
+	cmd.Env = []string{hoststat.LimitProcs(hoststat.HelperProcs)}
 	cmd.ExtraFiles = passed
 	cmd.Stdout = &p.out
 	cmd.SysProcAttr = &unix.SysProcAttr{Setsid: true, Cloneflags: confine.Namespaces | unix.CLONE_NEWNET}

@@ -18,6 +18,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/ipc"
 	"github.com/cloister-dev/cloister/internal/lib/beneath"
 	"github.com/cloister-dev/cloister/internal/lib/closefds"
+	"github.com/cloister-dev/cloister/internal/lib/hoststat"
 )
 
 // Request asks for a mount server.
@@ -159,7 +160,7 @@ func (s *Servers) start(born []Dir) (*server, error) {
 		return nil, err
 	}
 	cmd := exec.Command(s.program) //nolint:gosec,noctx // this binary or the sentry; it exits when its sockets close
-	cmd.Args, cmd.Env, cmd.ExtraFiles = []string{processName, string(raw)}, []string{}, []*os.File{theirs}
+	cmd.Args, cmd.Env, cmd.ExtraFiles = []string{processName, string(raw)}, []string{hoststat.LimitProcs(hoststat.HelperProcs)}, []*os.File{theirs}
 	cmd.SysProcAttr = &syscall.SysProcAttr{
 		Setsid: true, Cloneflags: unix.CLONE_NEWNS | unix.CLONE_NEWPID | unix.CLONE_NEWNET | unix.CLONE_NEWIPC | unix.CLONE_NEWUTS,
 	}

@@ -19,6 +19,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/sentryproto"
 	"github.com/cloister-dev/cloister/internal/lib/closefds"
 	"github.com/cloister-dev/cloister/internal/lib/confine"
+	"github.com/cloister-dev/cloister/internal/lib/hoststat"
 )
 
 const (
@@ -122,6 +123,8 @@ func newCommand(r *sentryproto.StartRequest, files []*os.File) (*command, error)
 		}},
 		args: sentryArgs{ID: r.ID, Bundle: r.Bundle, Flags: r.Flags, Mounts: r.Mounts, Device: -1, Numbered: map[int]int{}},
 	}
+	// gVisor sets the final number of CPUs later. The runtime's own start profits from a second one.
+	c.Env = []string{"GODEBUG=containermaxprocs=0,memprofilerate=0", hoststat.LimitProcs(max(2, int(r.CPUs)))}
 	c.args.Disk = c.pass(files[0])
 	for _, f := range files[1:first] {
 		c.args.MountFiles = append(c.args.MountFiles, c.pass(f))
@@ -142,7 +145,6 @@ func (c *command) openFiles(conf *config.Config, socket string) {
 	c.Stderr = c.own(os.OpenFile(conf.PanicLog, os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o600))
 	c.args.Spec = c.pass(c.own(os.Open(filepath.Join(c.args.Bundle, "config.json"))))
 	c.args.Controller = c.pass(c.own(listen(socket)))
-	c.Env = []string{"GODEBUG=containermaxprocs=0,memprofilerate=0"}
 	if conf.Platform == sentryproto.PlatformKVM {
 		c.args.Device = c.pass(c.own(os.OpenFile(sentryproto.KVMDevice, os.O_RDWR, 0)))
 		c.Env[0] += ",asyncpreemptoff=1" // the platform requires it

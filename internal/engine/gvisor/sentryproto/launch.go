@@ -33,6 +33,8 @@ type StartRequest struct {
 	Spec   *specs.Spec                `json:"spec,omitempty"`
 	Bundle string                     `json:"bundle,omitempty"`
 	Mounts []specutils.GoferMountConf `json:"mounts,omitempty"`
+	// CPUs is that of Boot, which the process reads only after its runtime has started.
+	CPUs int64 `json:"cpus,omitempty"`
 	// Numbers are the --pass-fd numbers of the files that follow the disk and the mounts. Group means that the last file is a cgroup
 	// directory.
 	Numbers []int `json:"numbers,omitempty"`
