@@ -16,10 +16,11 @@ import (
 )
 
 const (
-	// The headroom is the free space in bytes that a growing image keeps. It is all that guests can allocate at once, or write while the
-	// daemon is down. MinHeadroom is the default size of a sandbox's disk. MaxHeadroom limits the time for which one growth blocks the
-	// image's writes.
-	MinHeadroom, MaxHeadroom = 10 << 30, 512 << 30
+	// MinHeadroom is the default size of a sandbox's disk. The headroom is the free space in bytes that a growing image keeps. It is all
+	// that guests can allocate at once, or write while the daemon is down.
+	MinHeadroom = 10 << 30
+	// MaxHeadroom limits the time for which one growth blocks the image's writes.
+	MaxHeadroom = 512 << 30
 	// initialBytes is the smallest size of a new image on a disk with enough space. On a large disk, it has 1/maxGrowth of the space, up
 	// to maxInitial. Growth retains the size of XFS's allocation groups, and hundreds of them slow it down.
 	initialBytes, maxInitial = 12 << 30, MaxHeadroom
