@@ -186,7 +186,7 @@ func NameFor(t types.Template, ref string) string {
 // notBuilt returns the error that explains why a tag has no ready build.
 func notBuilt(t types.Template, name Name) error {
 	if b, ok := t.Build(name.Tag); ok { // Harbor follows a build only after this status and "does not exist"
-		return errdefs.NotFoundf("the image of template %q does not exist: its build is %s", name, strings.TrimSuffix(string(b.State)+": "+b.Error, ": "))
+		return errdefs.NotFoundf("the image of template %q does not exist: its build is %s", name, strings.TrimSuffix(b.State+": "+b.Error, ": "))
 	}
 	newest, any := t.Newest()
 	for _, b := range t.Builds {
