@@ -108,7 +108,7 @@ func awaitDismissal() bool {
 
 // markContended tells the sentries whether the node is contended.
 func (c *Manager) markContended(contended bool) {
-	f, err := c.openContention(os.O_WRONLY)
+	f, err := os.OpenFile(filepath.Join(c.root, contentionFile), os.O_WRONLY|os.O_CREATE, 0o600)
 	if err != nil {
 		return // the sentries are only less efficient
 	}
@@ -120,11 +120,9 @@ func (c *Manager) markContended(contended bool) {
 	_ = f.Close()        // as above
 }
 
-// OpenContention opens the file that IsContended reads.
-func (c *Manager) OpenContention() (*os.File, error) { return c.openContention(os.O_RDONLY) }
-
-func (c *Manager) openContention(mode int) (*os.File, error) {
-	return os.OpenFile(filepath.Join(c.root, contentionFile), mode|os.O_CREATE, 0o600)
+// OpenContention opens the file that IsContended reads. Schedule creates it.
+func (c *Manager) OpenContention() (*os.File, error) {
+	return os.Open(filepath.Join(c.root, contentionFile))
 }
 
 // IsContended reports whether guests compete for the node's CPUs. fd is from OpenContention.

@@ -136,6 +136,7 @@ func TestSharesOfBusyGuests(t *testing.T) {
 
 func TestGuardRestoresWeights(t *testing.T) {
 	c := withBusyGuests(t)
+	c.markContended(false)
 	flag, err := c.OpenContention()
 	if err != nil {
 		t.Fatal(err)
