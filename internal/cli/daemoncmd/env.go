@@ -86,7 +86,7 @@ func (dc commands) environment(c *cobra.Command) (none client.LocalEnvironment, 
 
 // Settings of the Python SDK's connection pool. Each open command needs its own connection, and each sandbox has its own idle ones.
 const (
-	maxConnections = "10000" // for each origin, in place of 200
+	maxConnections = "10000" // for each origin and address, in place of 200
 	idleSeconds    = "10"    // in place of 300
 )
 
