@@ -301,6 +301,25 @@ func TestPolledWatch(t *testing.T) {
 	wantCode(t, err, connect.CodeResourceExhausted, strconv.Itoa(maxPollWatchers))
 }
 
+// TestPollHasCompletedChanges polls a watcher whose goroutine has not run yet, as on a busy host.
+func TestPollHasCompletedChanges(t *testing.T) {
+	s, dir := New(Config{Root: t.TempDir()}), t.TempDir()
+	must(t, os.MkdirAll(filepath.Join(s.cfg.Root, "etc"), 0o755))
+	must(t, os.WriteFile(filepath.Join(s.cfg.Root, "etc/passwd"), []byte("user:x:0:0::/:/bin/sh\n"), 0o644))
+	w, err := (&filesystemService{s}).newWatcher(t.Context(), &filesystem.CreateWatcherRequest{Path: dir})
+	must(t, err)
+	defer w.stop()
+	p := &pollWatcher{watcher: w}
+	w.emit = p.queue
+	const count = 1000 // more than one read returns
+	for i := range count {
+		must(t, os.Mkdir(filepath.Join(dir, strconv.Itoa(i)), 0o755))
+	}
+	if events, err := p.poll(); len(events) != count || err != nil {
+		t.Errorf("%d events, %v; want %d", len(events), err, count)
+	}
+}
+
 func TestPolledWatchOverflow(t *testing.T) {
 	s := New(Config{Root: t.TempDir()})
 	dir := t.TempDir()
@@ -310,6 +329,7 @@ func TestPolledWatchOverflow(t *testing.T) {
 	w, err := service.newWatcher(t.Context(), &filesystem.CreateWatcherRequest{Path: dir})
 	must(t, err)
 	p := &pollWatcher{watcher: w, events: make([]*filesystem.FilesystemEvent, maxPolled)}
+	w.emit = p.queue
 	done := make(chan struct{})
 	go func() { defer close(done); p.collect() }()
 	must(t, os.WriteFile(filepath.Join(dir, "f"), nil, 0o644))

@@ -9,6 +9,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"sync"
 	"time"
 
 	"connectrpc.com/connect"
@@ -22,6 +23,8 @@ const (
 		unix.IN_MOVED_FROM | unix.IN_MOVED_TO | unix.IN_MOVE_SELF | unix.IN_EXCL_UNLINK
 	// watchBuffer is the read size. Each event has 16 bytes and a name.
 	watchBuffer = 8 << 10
+	// maxFlushReads ends a flush that new events keep busy.
+	maxFlushReads = 64
 	// maxWatched limits the number of directories in one recursive watch.
 	maxWatched = 65_536
 	// maxAnnounced limits the entries that a scan has reported and that inotify may report again.
@@ -38,7 +41,7 @@ const (
 )
 
 // watcher reports the changes in a directory, optionally recursively. It has no queue beyond the kernel's, and fails if a slow client lets
-// that overflow. Only stop may be called from another goroutine.
+// that overflow. Only stop and flush may be called from another goroutine.
 type watcher struct {
 	server    *Server
 	file      *os.File
@@ -46,7 +49,11 @@ type watcher struct {
 	recursive bool
 	withEntry bool
 
-	dirs map[int32]string // watch descriptor to path relative to root, "" for the root
+	// reading is held from a read of the kernel's queue until its events are emitted. It guards the remaining fields.
+	reading sync.Mutex
+	buf     [watchBuffer]byte
+	failed  error
+	dirs    map[int32]string // watch descriptor to path relative to root, "" for the root
 	// moved is the directory that the last event moved away. The next event has its destination.
 	moved struct {
 		cookie uint32
@@ -174,20 +181,23 @@ func isGone(err error) bool {
 }
 
 // run passes events to emit until ctx is done, stop is called or emit fails. It calls idle after each period of silence.
-func (w *watcher) run(ctx context.Context, silence time.Duration, emit func(*filesystem.FilesystemEvent) error, idle func() error) error {
-	w.emit = emit
+func (w *watcher) run(ctx context.Context, silence time.Duration, idle func() error) error {
 	defer context.AfterFunc(ctx, w.stop)()
-	buf := make([]byte, watchBuffer)
+	conn, err := w.file.SyscallConn()
+	if err != nil {
+		return rpcError(err)
+	}
 	for {
 		if idle != nil {
 			_ = w.file.SetReadDeadline(time.Now().Add(silence)) // fails only on a closed file, as the read then does
 		}
-		n, err := w.file.Read(buf)
-		switch {
+		err := conn.Read(w.readOnce)
+		switch failed := w.failure(); {
+		case failed != nil:
+			err = failed
 		case errors.Is(err, os.ErrDeadlineExceeded):
 			err = idle()
 		case err == nil:
-			err = w.handle(buf[:n])
 		case ctx.Err() != nil:
 			return endOfStream(ctx)
 		}
@@ -195,6 +205,43 @@ func (w *watcher) run(ctx context.Context, silence time.Duration, emit func(*fil
 			return rpcError(err)
 		}
 	}
+}
+
+// readOnce handles one buffer of events. It returns false if the kernel has none.
+func (w *watcher) readOnce(fd uintptr) bool {
+	w.reading.Lock()
+	defer w.reading.Unlock()
+	if w.failed != nil {
+		return true
+	}
+	n, err := unix.Read(int(fd), w.buf[:])
+	if err == nil {
+		err = w.handle(w.buf[:n])
+	} else if errors.Is(err, unix.EAGAIN) || errors.Is(err, unix.EINTR) {
+		return errors.Is(err, unix.EINTR)
+	}
+	w.failed = err
+	return true
+}
+
+func (w *watcher) failure() error {
+	w.reading.Lock()
+	defer w.reading.Unlock()
+	return w.failed
+}
+
+// flush emits the events that the kernel has queued, without waiting for run. It returns the error that has ended the watch, if any.
+func (w *watcher) flush() error {
+	if conn, err := w.file.SyscallConn(); err == nil {
+		_ = conn.Control(func(fd uintptr) { // it fails after stop
+			for range maxFlushReads {
+				if !w.readOnce(fd) {
+					return
+				}
+			}
+		})
+	}
+	return w.failure()
 }
 
 // handle processes the events of one read.

@@ -31,9 +31,10 @@ func (s *filesystemService) WatchDir(ctx context.Context, req *filesystem.WatchD
 	if err := stream.Send(start); err != nil {
 		return err
 	}
-	return w.run(ctx, keepalive(rpcHeader(ctx, keepaliveHeader)), func(e *filesystem.FilesystemEvent) error {
+	w.emit = func(e *filesystem.FilesystemEvent) error {
 		return stream.Send(&filesystem.WatchDirResponse{Event: &filesystem.WatchDirResponse_Filesystem{Filesystem: e}})
-	}, func() error {
+	}
+	return w.run(ctx, keepalive(rpcHeader(ctx, keepaliveHeader)), func() error {
 		return stream.Send(&filesystem.WatchDirResponse{Event: &filesystem.WatchDirResponse_Keepalive{Keepalive: &filesystem.WatchDirResponse_KeepAlive{}}})
 	})
 }
@@ -103,7 +104,7 @@ func (t *watchers) add(w *watcher) (string, error) {
 	}
 	id := "w" + rand.Text()
 	p := &pollWatcher{watcher: w, polled: time.Now()}
-	t.byID[id] = p
+	t.byID[id], w.emit = p, p.queue
 	t.wg.Go(p.collect)
 	return id, nil
 }
@@ -150,24 +151,30 @@ func (t *watchers) closeAll() {
 	t.wg.Wait()
 }
 
+func (p *pollWatcher) queue(e *filesystem.FilesystemEvent) error {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if len(p.events) >= maxPolled {
+		return connect.NewError(connect.CodeDataLoss, fmt.Errorf("more than %d events were waiting, and later ones are lost: create a new watcher and poll it more often", maxPolled))
+	}
+	p.events = append(p.events, e)
+	return nil
+}
+
 // collect runs until the watch is stopped or fails.
 func (p *pollWatcher) collect() {
-	err := p.watcher.run(context.Background(), 0, func(e *filesystem.FilesystemEvent) error {
-		p.mu.Lock()
-		defer p.mu.Unlock()
-		if len(p.events) >= maxPolled {
-			return connect.NewError(connect.CodeDataLoss, fmt.Errorf("more than %d events were waiting, and later ones are lost: create a new watcher and poll it more often", maxPolled))
-		}
-		p.events = append(p.events, e)
-		return nil
-	}, nil)
+	err := p.watcher.run(context.Background(), 0, nil)
 	p.watcher.stop()
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.failed = err
 }
 
+// poll returns the events since the last poll, including those of every change that has completed.
 func (p *pollWatcher) poll() ([]*filesystem.FilesystemEvent, error) {
+	if p.watcher.flush() != nil {
+		p.watcher.stop() // so that collect records the error
+	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.polled = time.Now()

@@ -87,7 +87,10 @@ async def test_directories(sdk, sandbox):
     assert await call(files.make_dir("/tmp/d")) and not await call(files.make_dir("/tmp/d"))
     watch = await call(files.watch_dir("/tmp/d", **({"on_event": events.append} if sdk.is_async else {})))
     await call(files.write_files([{"path": "/tmp/d/a", "data": "1"}, {"path": "/tmp/d/b", "data": "22"}]))
-    await eventually(lambda: any(e.name == "b" for e in (events if sdk.is_async else watch.get_new_events())))
+    if sdk.is_async:
+        await eventually(lambda: any(e.name == "b" for e in events))
+    else:
+        assert any(e.name == "b" for e in watch.get_new_events())
     await call(watch.stop())
     await call(files.rename("/tmp/d/b", "/tmp/d/c"))
     await call(files.remove("/tmp/d/a"))
