@@ -24,7 +24,7 @@ import (
 )
 
 // TestPythonSDK runs the tests of test/python/sdk, with the variables of `cloister env` and with URLs.
-func TestPythonSDK(t *testing.T) {
+func TestPythonSDK(t *testing.T) { //nolint:tparallel // the subtests share one node's capacity
 	t.Parallel()
 	python, hub := harness.Python(t, "sdk"), registry.New(t, "")
 	hub.Push("task:root", registry.Image(t, v1.Config{}, harness.TinyTree(t, "chown", "nproc")))

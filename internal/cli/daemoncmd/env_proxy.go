@@ -34,21 +34,23 @@ func noProxyNames() [][2]string {
 }
 
 // shellNoProxy returns commands that add a host to both variables. The user's shell does that, because sudo hides their values.
-func shellNoProxy(host string) (text string) {
+func shellNoProxy(host string) string {
+	var text strings.Builder
 	for _, n := range noProxyNames() {
-		text += fmt.Sprintf(`export %[1]s="${%[1]s:-${%[2]s:-}}"; case ",$%[1]s," in ,\*, | *,%[3]s,*) ;; *) %[1]s=${%[1]s:+$%[1]s,}%[3]s ;; esac`+"\n",
+		fmt.Fprintf(&text, `export %[1]s="${%[1]s:-${%[2]s:-}}"; case ",$%[1]s," in ,\*, | *,%[3]s,*) ;; *) %[1]s=${%[1]s:+$%[1]s,}%[3]s ;; esac`+"\n",
 			n[0], n[1], auth.Quote(host))
 	}
-	return text
+	return text.String()
 }
 
 // fishNoProxy is shellNoProxy for fish.
-func fishNoProxy(host string) (text string) {
+func fishNoProxy(host string) string {
+	var text strings.Builder
 	for _, n := range noProxyNames() {
-		text += fmt.Sprintf(`test -n "$%[1]s"; or set -gx %[1]s "$%[2]s"; test "$%[1]s" = '*'; or contains -- %[3]s (string split , -- "$%[1]s"); `+
+		fmt.Fprintf(&text, `test -n "$%[1]s"; or set -gx %[1]s "$%[2]s"; test "$%[1]s" = '*'; or contains -- %[3]s (string split , -- "$%[1]s"); `+
 			`or set -gx %[1]s (string trim -l -c , -- "$%[1]s,"%[3]s)`+"\n", n[0], n[1], auth.Quote(host))
 	}
-	return text
+	return text.String()
 }
 
 // noProxyVariables adds hosts to the values in environ, for the formats that cannot extend a variable. It returns nothing if environ has no
