@@ -107,7 +107,7 @@ func (h *teamHandler) limits(w http.ResponseWriter, r *http.Request) error {
 	q, _ := h.cluster.Quotas.Of(types.ScopeOf(r.Context()).Project())
 	l := &h.cluster.Limits
 	return httpio.JSON(w, http.StatusOK, map[string]map[string]int64{"limits": {
-		"concurrentSandboxes": in(q.Sandboxes, 1), "concurrentTemplateBuilds": int64(l.MaxBuilds * max(1, len(h.cluster.Nodes.Schedulable()))), "maxVcpu": in(q.MilliCPU, 1000), "maxRamMb": in(q.MemoryBytes, mib),
+		"concurrentSandboxes": in(q.Sandboxes, 1), "concurrentTemplateBuilds": int64(l.MaxBuilds * max(1, h.cluster.Nodes.SchedulableSize())), "maxVcpu": in(q.MilliCPU, 1000), "maxRamMb": in(q.MemoryBytes, mib),
 		"diskMb": l.DefaultResources.DiskBytes / mib, "defaultFreeDiskSizeMb": l.DefaultResources.DiskBytes / mib, "maxFreeDiskSizeMb": in(q.DiskBytes, mib),
 		"maxLengthHours": in(int64(l.MaxTimeout), int64(time.Hour)), "eventsTtlDays": in(int64(l.EventRetention), int64(24*time.Hour)),
 		"apiTeamRpsList": unlimited, "apiTeamRpsDelete": unlimited,
