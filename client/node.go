@@ -51,6 +51,9 @@ type Node struct {
 	UsedCPU    float64 `json:"used_cpu"`
 	UsedMemory float64 `json:"used_memory"`
 	UsedDisk   float64 `json:"used_disk"`
+	// Contention is the share of the last seconds that the node's busy sandboxes have waited for a CPU, 0 to 1. Their work takes
+	// 1/(1-Contention) times as long. It is nil for nodes before 0.6.
+	Contention *float64 `json:"contention,omitempty"`
 	// DiskPressure is set if the node rejects new sandboxes for lack of disk space.
 	DiskPressure string `json:"disk_pressure,omitempty"`
 	// Problems are the results of the node's periodic checks of its host.

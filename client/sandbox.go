@@ -135,6 +135,9 @@ type Metric struct {
 	MemoryCacheBytes int64   `json:"memory_cache_bytes"`
 	DiskUsedBytes    int64   `json:"disk_used_bytes"`
 	DiskTotalBytes   int64   `json:"disk_total_bytes"`
+	// CPUWaitedSeconds is the total time that the sandbox has waited behind others for a CPU. The count can restart when the sandbox
+	// resumes or moves, or its node restarts. It is 0 for VMs, and on nodes before 0.6.
+	CPUWaitedSeconds float64 `json:"cpu_waited_seconds,omitempty"`
 }
 
 // ListSandboxesOptions selects sandboxes. The zero value selects all.

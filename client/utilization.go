@@ -12,6 +12,8 @@ type UtilizationSample struct {
 	// Total is the physical capacity, without overcommit.
 	Total Resources `json:"total"`
 	Used  Resources `json:"used"`
+	// Contention is the highest Node.Contention, or nil if no node reports one.
+	Contention *float64 `json:"contention,omitempty"`
 }
 
 // GetUtilization returns the last hour of a node's resource use, oldest first. An empty node selects the sum of all reachable nodes.

@@ -65,6 +65,32 @@ func TestClusterBurst(t *testing.T) {
 	mustRun(t, c.Server, "bench", "--tier", "crowd", "--parallel", "10", "--hold", "0s")
 }
 
+// TestBenchSaturates measures a small curve on both engines of a node.
+func TestBenchSaturates(t *testing.T) {
+	t.Parallel()
+	d := harness.Start(t, "--container-projects", "default", "--container-on-server")
+	out, code := d.CLI(t.Context(), "bench", "--tier", "saturate", "--workers", "1,2", "--trials", "2", "--command", "sleep 1")
+	if code != 0 {
+		t.Fatal(out)
+	}
+	for _, engine := range []string{"gvisor", "container"} {
+		for _, figure := range []string{`passed +1 +2\.0 `, "trials ", "CPU per trial ratio ", "bystander maximum "} {
+			if !regexp.MustCompile(engine + ", 2 workers: " + figure).MatchString(out) {
+				t.Errorf("no figure %q for %s:\n%s", figure, engine, out)
+			}
+		}
+	}
+	if out, _ := d.CLI(t.Context(), "status"); !regexp.MustCompile(`contention +busy sandboxes wait for a CPU \d+%`).MatchString(out) {
+		t.Errorf("no contention in the status:\n%s", out)
+	}
+	if out, code := d.CLI(t.Context(), "bench", "--tier", "saturate", "--command", "exit 3"); code == 0 {
+		t.Errorf("a failing workload was measured:\n%s", out)
+	}
+	for s, err := range d.Client().AllSandboxes(t.Context(), client.ListSandboxesOptions{}) {
+		t.Errorf("leftover sandbox: %+v, %v", s, err)
+	}
+}
+
 // TestVMBurst fills a node with VMs, while a warm sandbox has a part of its capacity.
 func TestVMBurst(t *testing.T) {
 	t.Parallel()

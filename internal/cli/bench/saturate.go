@@ -24,6 +24,8 @@ const (
 )
 
 // workloads are the scripts of the saturate tier, by name. The template base has their tools.
+//
+//nolint:gochecknoglobals // never written
 var workloads = map[string]string{
 	"build": `set -e; mkdir w; cd w; cp -r /usr/lib/python3.*/{json,email,unittest} .
 git init -q; git add -A; git -c user.name=a -c user.email=a@example.org commit -qm x

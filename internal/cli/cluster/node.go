@@ -73,10 +73,10 @@ func nodeTable(w io.Writer, all []client.Node, showLabels bool) {
 		}
 		command.Row(w, cells...)
 	}
-	line("LABELS", "ID", "NAME", "STATE", "SANDBOXES", "WARM", "VMS", "CPU USED", "MEMORY USED", "FREE DISK", "ALLOCATED", "CLOCK", "ENGINES", "TAINTS", "VERSION", "ADDRESS", "SEEN")
+	line("LABELS", "ID", "NAME", "STATE", "SANDBOXES", "WARM", "VMS", "CPU USED", "MEMORY USED", "FREE DISK", "ALLOCATED", "CLOCK", "ENGINES", "TAINTS", "VERSION", "ADDRESS", "SEEN", "CONTENTION")
 	for _, n := range all {
 		line(command.Pairs(n.Labels), n.ID, n.Name, nodeState(n), strconv.Itoa(n.Sandboxes), strconv.Itoa(n.Warm), strconv.Itoa(n.VMs),
-			physical(n, cpuShare), physical(n, memoryShare), freeDisk(n), allocated(n), clock(n), strings.Join(n.Engines, ","), taints(n), n.Version, command.OrDash(n.Address), command.Ago(n.LastSeenAt))
+			physical(n, cpuShare), physical(n, memoryShare), freeDisk(n), allocated(n), clock(n), strings.Join(n.Engines, ","), taints(n), n.Version, command.OrDash(n.Address), command.Ago(n.LastSeenAt), contention(n, percent))
 	}
 }
 
@@ -110,6 +110,18 @@ func usage(n client.Node, part float64) string {
 		return "usage unknown"
 	}
 	return percent(part) + " in use"
+}
+
+// contention formats a node's CPU contention, if it is known and current.
+func contention(n client.Node, format func(float64) string) string {
+	if n.Contention == nil || n.State == string(types.NodeDown) {
+		return "-"
+	}
+	return format(*n.Contention)
+}
+
+func contentionText(part float64) string {
+	return "busy sandboxes wait for a CPU " + percent(part) + " of the time"
 }
 
 // freeDisk formats the free space on the node's file system, including the effect of files that are not Cloister's.
@@ -206,6 +218,7 @@ func (nc nodeCommands) printNode(n client.Node) error {
 			}
 		}
 		command.Row(w, "cpu", cpuShare(n.Machine)+" cores, "+usage(n, n.UsedCPU)+"; "+share(n, cpuShare))
+		command.Row(w, "contention", contention(n, contentionText))
 		command.Row(w, "memory", memoryShare(n.Machine)+", "+usage(n, n.UsedMemory)+"; "+share(n, memoryShare))
 		command.Row(w, "disk", diskShare(n.Machine)+", "+usage(n, n.UsedDisk)+", "+freeDisk(n)+" free; "+share(n, diskShare))
 		command.Row(w, "vms", fmt.Sprintf("%d, running with %s of memory (limit %s)", n.VMs, command.Size(n.VMMemoryBytes), command.Size(cmp.Or(n.VMMemoryLimitBytes, n.Capacity.MemoryBytes))))

@@ -58,6 +58,23 @@ func TestNodesShowFreeDiskAndClock(t *testing.T) {
 	}
 }
 
+func TestContentionIsShown(t *testing.T) {
+	for want, n := range map[string]client.Node{"75%": {Contention: new(0.75)}, "0%": {Contention: new(0.0)}, "-": {}} {
+		var table strings.Builder
+		if nodeTable(&table, []client.Node{n}, false); !strings.HasSuffix(table.String(), "\t"+want+"\n") {
+			t.Errorf("%q; want the contention %s", table.String(), want)
+		}
+		var status strings.Builder
+		statusTable(&status, client.Status{}, client.UtilizationSample{Contention: n.Contention})
+		if strings.Contains(status.String(), "wait for a CPU "+want) != (n.Contention != nil) {
+			t.Errorf("%q; want the contention %s", status.String(), want)
+		}
+	}
+	if got := contention(client.Node{State: "down", Contention: new(0.75)}, percent); got != "-" {
+		t.Errorf("a node that is down has the contention %s", got)
+	}
+}
+
 func TestNodeWithoutReportHasNoFreeDisk(t *testing.T) {
 	var n client.Node
 	n.Machine.DiskBytes = 8 << 30

@@ -112,6 +112,7 @@ func statusTable(w io.Writer, st client.Status, now client.UtilizationSample) {
 		command.Row(w, name, text)
 	}
 	resource("cpu", cpuShare)
+	contentionRow(w, now.Contention, st.Nodes["ready"])
 	resource("memory", memoryShare)
 	resource("disk", diskShare)
 	if st.Room != nil {
@@ -120,6 +121,17 @@ func statusTable(w io.Writer, st client.Status, now client.UtilizationSample) {
 	if st.Backup != nil {
 		backupRows(w, &st)
 	}
+}
+
+func contentionRow(w io.Writer, highest *float64, nodes int) {
+	if highest == nil {
+		return
+	}
+	text := contentionText(*highest)
+	if nodes > 1 {
+		text += " on the most contended node"
+	}
+	command.Row(w, "contention", text)
 }
 
 func backupRows(w io.Writer, st *client.Status) {

@@ -137,7 +137,10 @@ func (sc sandboxCommands) sandboxShow() *cobra.Command {
 			if err != nil {
 				return withProjectHint(c.Context(), cn, args[0], err)
 			}
-			return sc.Print(s, func(w io.Writer) { sandboxDetail(w, s, command.NodesOf(c.Context(), cn)) })
+			return sc.Print(s, func(w io.Writer) {
+				sandboxDetail(w, s, command.NodesOf(c.Context(), cn))
+				waitedRow(c.Context(), w, cn.API, &s)
+			})
 		},
 	}
 }

@@ -18,6 +18,7 @@ func (a *Agent) Load() *agentv1.Load {
 // loadOf returns the node's load for the given journal totals.
 func (a *Agent) loadOf(l *journal.Totals) *agentv1.Load {
 	out := toWireLoad(l, a.used.Now())
+	out.Contention = new(a.guests.cpu.Contention())
 	out.DiskPressure, out.Evacuation = a.cfg.DiskPressure(), agentv1.Evacuation(a.evacuation.Load())
 	if out.GetDiskPressure() != "" {
 		out.BarredProjects, out.ReserveOpen = a.diskLedger.Barred()

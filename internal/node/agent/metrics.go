@@ -127,6 +127,7 @@ var (
 	descCapacity  = prometheus.NewDesc("cloister_node_capacity", "Resources that the node can allocate.", []string{"resource"}, nil)
 	descSaves     = prometheus.NewDesc("cloister_node_checkpoints", "Checkpoints on the node by use.", []string{"use"}, nil)
 	descSaveBytes = prometheus.NewDesc("cloister_node_checkpoint_bytes", "Total size of all checkpoints. Shared memory counts once, but reflinked blocks count for each checkpoint, so their disk usage can be lower.", nil, nil)
+	descContended = prometheus.NewDesc("cloister_node_cpu_contention_ratio", "Share of the last seconds that busy sandboxes have waited for a CPU, from 0 to 1.", nil, nil)
 	descOutbox    = prometheus.NewDesc("cloister_node_unreported_changes", "Changes that the server has not acknowledged.", nil, nil)
 )
 
@@ -134,6 +135,7 @@ var (
 func (c *collector) Describe(ch chan<- *prometheus.Desc) {
 	for _, d := range []*prometheus.Desc{
 		descSandboxes, descWarm, descParked, descParkBytes, descQueue, descQueueAge, descAllocated, descCapacity, descSaves, descSaveBytes, descOutbox,
+		descContended,
 	} {
 		ch <- d
 	}
@@ -161,6 +163,7 @@ func (c *collector) Collect(ch chan<- prometheus.Metric) {
 	waiting, age := c.a.guests.limiter.waiting()
 	send(descQueue, float64(waiting))
 	send(descQueueAge, age.Seconds())
+	send(descContended, c.a.guests.cpu.Contention())
 	l := c.a.journal.Totals()
 	resources := func(d *prometheus.Desc, r types.Resources) {
 		send(d, float64(r.MilliCPU)/1000, "cpu_cores")

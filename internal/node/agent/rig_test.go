@@ -82,6 +82,7 @@ type testHost struct {
 	engine  func(engine.Engine) engine.Engine
 	network func(*fakeNet) network
 	vms     vms
+	cpu     engine.CPUScheduler
 	// files may have images with contents; peers and bucket are where artifacts come from.
 	files    func(*fakeImages) images
 	peers    transfer.Peers
@@ -159,7 +160,7 @@ func (m *testHost) load() *node {
 	a, err := New(m.cfg, Deps{
 		Local: local, RememberSecret: m.remember, MemberOf: rpclink.MemberFrom,
 		Journal: j, Engine: m.engine(fake.New(m.host)), Network: m.network(m.net), Images: m.files(m.images), Peers: others, Bucket: m.bucket, Snapshots: m.saves(store), Server: m.server,
-		Dial: m.dial, Registerer: prometheus.NewRegistry(), Logger: m.logger, Sentries: m.sentries, VMs: m.vms,
+		Dial: m.dial, Registerer: prometheus.NewRegistry(), Logger: m.logger, Sentries: m.sentries, VMs: m.vms, CPU: m.cpu,
 	})
 	if err != nil {
 		m.t.Fatal(err)

@@ -23,6 +23,7 @@ type point struct {
 	unixMilli           int64
 	memory, cache, disk int64
 	cpuPercent          float32
+	waitedSeconds       float32
 }
 
 // samples is a ring buffer of a sandbox's latest points. It grows on demand.
@@ -34,7 +35,7 @@ type samples struct {
 }
 
 // add turns an engine's reading into a point. The first one averages over the time since the start.
-func (s *samples) add(st *engine.Stats, started time.Time, limit types.Resources, most int) {
+func (s *samples) add(st *engine.Stats, waited time.Duration, started time.Time, limit types.Resources, most int) {
 	since, used := st.Time.Sub(started), st.CPUTime
 	if !s.lastAt.IsZero() {
 		since, used = st.Time.Sub(s.lastAt), st.CPUTime-s.lastCPU
@@ -44,7 +45,7 @@ func (s *samples) add(st *engine.Stats, started time.Time, limit types.Resources
 		percent = min(100*float64(used)/float64(since), float64(limit.MilliCPU)/10)
 	}
 	s.lastAt, s.lastCPU = st.Time, st.CPUTime
-	p := point{st.Time.UnixMilli(), st.MemoryBytes + st.MappedBytes, st.CacheBytes, st.DiskBytes, float32(percent)}
+	p := point{st.Time.UnixMilli(), st.MemoryBytes + st.MappedBytes, st.CacheBytes, st.DiskBytes, float32(percent), float32(waited.Seconds())}
 	if len(s.points) < most {
 		s.points = append(s.points, p)
 		return
@@ -100,11 +101,12 @@ func (a *Agent) sampleOne(ctx context.Context, in *instance) error {
 	if err != nil {
 		return fmt.Errorf("read resource usage of sandbox %s: %w", in.id, err)
 	}
+	waited := a.guests.cpu.Waited(in.id)
 	in.mu.Lock()
 	defer in.mu.Unlock()
 	if in.rec.State == types.StateRunning {
 		a.guests.recordCPU(&in.rec, &st, false)
-		in.samples.add(&st, in.rec.StartedAt, in.rec.Resources, a.cfg.Samples)
+		in.samples.add(&st, waited, in.rec.StartedAt, in.rec.Resources, a.cfg.Samples)
 	}
 	return nil
 }
@@ -134,7 +136,7 @@ func (a *Agent) Metrics(ctx context.Context, req *agentv1.MetricsRequest) (*agen
 	for _, p := range points {
 		out.Samples = append(out.Samples, &agentv1.MetricSample{
 			Time:     timestamppb.New(time.UnixMilli(p.unixMilli)),
-			CpuCount: (r.Resources.MilliCPU + 999) / 1000, CpuUsedPercent: float64(p.cpuPercent),
+			CpuCount: (r.Resources.MilliCPU + 999) / 1000, CpuUsedPercent: float64(p.cpuPercent), CpuWaitedSeconds: float64(p.waitedSeconds),
 			MemoryUsedBytes: p.memory, MemoryTotalBytes: r.Resources.MemoryBytes, MemoryCacheBytes: p.cache,
 			DiskUsedBytes: p.disk, DiskTotalBytes: r.Resources.DiskBytes,
 		})

@@ -334,6 +334,7 @@ func TestRoutes(t *testing.T) {
 		{"GET", "/v1/sandboxes/ID/egress/log?after=2999-01-01T00:00:00Z", "", 200, `[]`},
 		{"GET", "/v1/sandboxes/ID/egress/log?limit=5001", "", 400, "limit"},
 		{"GET", "/v1/sandboxes/ID/metrics", "", 200, `"cpu_used_percent":12.5`},
+		{"GET", "/v1/sandboxes/ID/metrics", "", 200, `"cpu_waited_seconds":90`},
 		{"GET", "/v1/templates", "", 200, `"names":["base"]`},
 		{"GET", "/v1/templates/base", "", 200, ""},
 		{"GET", "/v1/templates/nope", "", 404, ""},

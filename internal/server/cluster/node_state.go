@@ -153,7 +153,7 @@ func (f *NodeTable) node(m *nodeEntry, now time.Time) Node {
 		Node: m.record, Allocated: m.load.Allocated, Sandboxes: m.load.Sandboxes, Creating: m.load.Creating,
 		Warm: m.load.Warm, LastSeenAt: m.lastSeen.UTC(), Settings: m.settings.Clone(), StateAt: m.stateAt.UTC(),
 		Failures: m.failures.Now(now, f.halfLife()), UsedCPU: m.load.UsedCPU, UsedMemory: m.load.UsedMemory, UsedDisk: m.load.UsedDisk,
-		DiskPressure: m.load.DiskPressure, Problems: m.load.Problems, ClockAhead: f.Clocks.ahead(m.record.ID),
+		DiskPressure: m.load.DiskPressure, Problems: m.load.Problems, ClockAhead: f.Clocks.ahead(m.record.ID), Contention: m.load.Contention,
 	}
 	n.Capacity, n.State, n.Labels = m.load.Capacity, m.state, maps.Clone(m.labels)
 	if why := m.evacuationReason(); why != "" && !n.Settings.Cordoned {

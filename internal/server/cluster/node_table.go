@@ -33,6 +33,8 @@ type Node struct {
 	UsedCPU    float64
 	UsedMemory float64
 	UsedDisk   float64
+	// Contention is that of the node's Load.
+	Contention *float64
 	// DiskPressure explains why the node is low on disk space. It is empty if there is enough.
 	DiskPressure string
 	// Problems are what the node's checks of its host have found.
@@ -55,6 +57,7 @@ type nodeEntry struct {
 	// labels merges the node's, the administrator's and the built-in labels. The map is replaced, never modified.
 	labels   map[string]string
 	failures scheduler.Failures
+	arrivals scheduler.Arrivals
 	epoch    int64
 	acked    int64
 	// reported is set once a full report has arrived under the current registration.
@@ -105,6 +108,8 @@ type Load struct {
 	Version      int64
 	MaxSandboxes int
 	RunQueue     float64
+	// Contention is the share of their time that busy guests wait for a CPU, from 0 to 1. It is nil for nodes before 0.6.
+	Contention *float64
 }
 
 // HostProblem is a condition of a node's host that impairs its sandboxes.
@@ -119,13 +124,17 @@ func loadFromWire(w *agentv1.Load, capacity types.Resources) Load {
 	for _, p := range w.GetProblems() {
 		problems = append(problems, HostProblem{Check: p.GetCheck(), Detail: p.GetDetail(), Remedy: p.GetRemedy()})
 	}
+	var contention *float64
+	if c := w.GetContention(); w != nil && w.Contention != nil && c >= 0 && c <= 1 {
+		contention = &c
+	}
 	return Load{
 		Capacity: capacity, Allocated: wire.ResourcesFromWire(w.GetAllocated()),
 		Sandboxes: int(w.GetSandboxes()), Creating: int(w.GetCreating()), Warm: int(w.GetWarm()),
 		UsedCPU: w.GetUsedCpu(), UsedMemory: w.GetUsedMemory(), UsedDisk: w.GetUsedDisk(),
 		Reserve:      scheduler.Reserve{Open: w.GetReserveOpen(), Barred: w.GetBarredProjects()},
 		DiskPressure: w.GetDiskPressure(), LowDisk: w.GetLowDisk(), Problems: problems, Evacuation: w.GetEvacuation(),
-		Version: w.GetVersion(), MaxSandboxes: int(w.GetMaxSandboxes()), RunQueue: w.GetRunQueue(),
+		Version: w.GetVersion(), MaxSandboxes: int(w.GetMaxSandboxes()), RunQueue: w.GetRunQueue(), Contention: contention,
 	}
 }
 
@@ -238,6 +247,7 @@ func (f *NodeTable) refresh(id types.NodeID, images map[string]struct{}) {
 		Capacity: m.load.Capacity, Allocated: allocated, Sandboxes: sandboxes, MaxSandboxes: m.load.MaxSandboxes, RunQueue: m.load.RunQueue,
 		Creating: max(m.load.Creating, m.inFlight), Warm: m.load.Warm, Failures: m.failures,
 		UsedCPU: m.load.UsedCPU, UsedMemory: m.load.UsedMemory, DiskPressure: m.load.DiskPressure, Reserve: m.load.Reserve,
+		Contention: m.load.Contention, Arrivals: m.arrivals, HostMilliCPU: m.record.Machine.MilliCPU,
 	}
 	if m.restarting() {
 		f.views[i].State = types.NodeSuspect

@@ -84,6 +84,9 @@ func (r *Reservation) Release(load *agentv1.Load) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.applyResponse(r.node, load)
+	if m := f.members[r.node]; m != nil && r.runs && load != nil {
+		m.arrivals = m.arrivals.Add(time.Now())
+	}
 	r.drop()
 	f.roomChanged()
 }

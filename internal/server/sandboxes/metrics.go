@@ -19,6 +19,7 @@ type Sample struct {
 	CPUCount int64
 	// CPUUsedPercent is relative to one CPU: 200 means two busy CPUs.
 	CPUUsedPercent   float64
+	CPUWaitedSeconds float64
 	MemoryUsedBytes  int64
 	MemoryTotalBytes int64
 	MemoryCacheBytes int64
@@ -54,7 +55,7 @@ func (c *Manager) Metrics(ctx context.Context, id types.SandboxID, start, end ti
 	out := make([]Sample, 0, len(resp.GetSamples()))
 	for _, s := range resp.GetSamples() {
 		out = append(out, Sample{
-			Time: wire.TimeFromWire(s.GetTime()), CPUCount: s.GetCpuCount(), CPUUsedPercent: s.GetCpuUsedPercent(),
+			Time: wire.TimeFromWire(s.GetTime()), CPUCount: s.GetCpuCount(), CPUUsedPercent: s.GetCpuUsedPercent(), CPUWaitedSeconds: s.GetCpuWaitedSeconds(),
 			MemoryUsedBytes: s.GetMemoryUsedBytes(), MemoryTotalBytes: s.GetMemoryTotalBytes(),
 			MemoryCacheBytes: s.GetMemoryCacheBytes(), DiskUsedBytes: s.GetDiskUsedBytes(), DiskTotalBytes: s.GetDiskTotalBytes(),
 		})

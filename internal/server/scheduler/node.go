@@ -38,6 +38,12 @@ type Node struct {
 	MaxSandboxes int
 	// RunQueue is the host's load average per CPU, or 0 if unknown.
 	RunQueue float64
+	// Contention is the share of their time that its busy guests wait for a CPU, from 0 to 1, or nil if unknown.
+	Contention *float64
+	// Arrivals counts the sandboxes that RunQueue and Contention may not show yet.
+	Arrivals Arrivals
+	// HostMilliCPU is the host's physical CPUs.
+	HostMilliCPU int64
 	// Problem names a check that the host fails, if there is one.
 	Problem string
 	// UsedCPU and UsedMemory are the host's utilization from 0 to 1, or 0 if unknown.
@@ -100,7 +106,7 @@ type Request struct {
 	Previous int
 	// Start is the position for RoundRobin: Next of the previous decision.
 	Start int
-	// Now is the time at which failure counts are evaluated.
+	// Now is the time at which counts of failures and arrivals are evaluated.
 	Now time.Time
 	// Random picks the sample. If it is nil, nodes are visited in order.
 	Random Source

@@ -171,6 +171,9 @@ func randomCluster(r *rand.Rand) Snapshot {
 		n := testNode(fmt.Sprint("n", i), int64(r.IntN(9)))
 		n.State = states[r.IntN(len(states))]
 		n.Creating, n.Warm = r.IntN(5), r.IntN(3)
+		if n.RunQueue = float64(r.IntN(10)); r.IntN(3) > 0 {
+			n.Contention = new(float64(r.IntN(11)) / 10)
+		}
 		if r.IntN(3) == 0 {
 			n.Images = nil
 		}

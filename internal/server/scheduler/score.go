@@ -1,10 +1,6 @@
 package scheduler
 
-import (
-	"math"
-
-	"github.com/cloister-dev/cloister/internal/core/types"
-)
+import "github.com/cloister-dev/cloister/internal/core/types"
 
 // evaluate filters a node and scores it. The filters are ordered so that the most useful reason is reported.
 func (p *rules) evaluate(n *Node, r *Request) Verdict {
@@ -17,6 +13,7 @@ func (p *rules) evaluate(n *Node, r *Request) Verdict {
 		r.VMs.ByNode[n.ID].narrow(&v)
 	} else if r.Resources.MemoryBytes > 0 { // not a volume or a paused sandbox
 		v.MaxSandboxes, v.RunQueue = n.MaxSandboxes, n.RunQueue
+		v.Slowdown, v.Arriving = n.slowdown(), n.arriving(r.Now)
 	}
 	taint, against := untolerated(n.Taints, r.Tolerations)
 	missing, lacks := r.Selector.missing(n.Labels)
@@ -70,28 +67,6 @@ func (p *rules) score(n *Node, r *Request, v *Verdict, against int, hasImage boo
 	if n.Failures.Count >= p.MaxFailures {
 		if v.Failures = n.Failures.Now(r.Now, p.FailureHalfLife); v.Failures >= p.MaxFailures {
 			v.Rejection = Failing
-		}
-	}
-}
-
-// A node is overloaded if its run queue is overloadRatio times as long as another candidate's, and as its number of CPUs. That costs it
-// overloadCost times the weight UsedCPU, which by default outweighs having the image and a warm sandbox.
-const (
-	overloadRatio = 3
-	overloadCost  = 4
-)
-
-// penalizeOverload lowers the scores of overloaded candidates. Utilization alone ends at 100%.
-func (p *rules) penalizeOverload(fits []Verdict) {
-	shortest := math.Inf(1)
-	for i := range fits {
-		if fits[i].RunQueue > 0 {
-			shortest = min(shortest, max(1, fits[i].RunQueue))
-		}
-	}
-	for i := range fits {
-		if fits[i].RunQueue >= overloadRatio*shortest {
-			fits[i].Score = max(0, fits[i].Score-overloadCost*p.Weights.UsedCPU/p.Weights.sum())
 		}
 	}
 }

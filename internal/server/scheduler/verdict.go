@@ -67,6 +67,11 @@ type Verdict struct {
 	MaxSandboxes int
 	RunQueue     float64
 	Problem      string
+	// Slowdown is the factor by which the node's contention prolongs work, or 0 if unknown. Arriving counts its new sandboxes per CPU.
+	// Both are set with RunQueue.
+	Slowdown, Arriving float64
+	// Overloaded means that Score is lower because another candidate has clearly less competition for its CPUs.
+	Overloaded bool
 	// VMMemory means that the node's limit for VMs determines the free memory.
 	VMMemory bool
 	// Missing is the selector condition that failed, for NoLabel, or the node's reason for NoEngine.
@@ -165,6 +170,12 @@ func (v Verdict) Reason() string {
 
 func (v Verdict) accepted() string {
 	text := fmt.Sprintf("scores %.3f: %.0f %% used after placement, %d warm, %d being created", v.Score, v.Load*100, v.Warm, v.Creating)
+	switch {
+	case v.Overloaded && v.Slowdown >= slowdownRatio:
+		text += fmt.Sprintf("; has a CPU contention of %.0f %%, so less contended nodes are preferred", 100-100/v.Slowdown)
+	case v.Overloaded:
+		text += fmt.Sprintf("; has a load average of %.1f per CPU, so less contended nodes are preferred", v.RunQueue)
+	}
 	if v.Problem != "" {
 		text += fmt.Sprintf("; fails the host check %q, so other nodes come first", v.Problem)
 	}

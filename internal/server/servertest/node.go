@@ -372,7 +372,7 @@ func (n *Node) Metrics(_ context.Context, req *agentv1.MetricsRequest) (*agentv1
 	}
 	sample := func(age time.Duration) *agentv1.MetricSample {
 		return &agentv1.MetricSample{
-			Time: timestamppb.New(time.Now().Add(-age)), CpuCount: 2, CpuUsedPercent: 12.5, MemoryUsedBytes: 64 << 20,
+			Time: timestamppb.New(time.Now().Add(-age)), CpuCount: 2, CpuUsedPercent: 12.5, CpuWaitedSeconds: 90, MemoryUsedBytes: 64 << 20,
 			MemoryTotalBytes: b.GetResources().GetMemoryBytes(), MemoryCacheBytes: 1 << 20, DiskUsedBytes: 3 << 20,
 			DiskTotalBytes: b.GetResources().GetDiskBytes(),
 		}

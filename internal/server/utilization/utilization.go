@@ -24,6 +24,8 @@ const (
 type Sample struct {
 	Time        time.Time
 	Total, Used types.Resources
+	// Contention is the highest that a host reports, or nil if none does.
+	Contention *float64
 }
 
 // Sum adds up the last reports of the nodes that are not down.
@@ -33,6 +35,9 @@ func Sum(now time.Time, nodes ...cluster.Node) Sample {
 		n := &nodes[i]
 		if n.State == types.NodeDown {
 			continue
+		}
+		if n.Contention != nil && (s.Contention == nil || *n.Contention > *s.Contention) {
+			s.Contention = n.Contention
 		}
 		s.Total = s.Total.Add(n.Machine)
 		s.Used = s.Used.Add(types.Resources{

@@ -27,3 +27,13 @@ func TestHistoryHasAnHourOfPhysicalUse(t *testing.T) {
 		}
 	}
 }
+
+func TestSumHasTheHighestContention(t *testing.T) {
+	old, down := cluster.Node{}, cluster.Node{Node: types.Node{State: types.NodeDown}, Contention: new(0.9)}
+	if got := Sum(time.Time{}, old, down).Contention; got != nil {
+		t.Errorf("contention %v without a current report", *got)
+	}
+	if got := Sum(time.Time{}, cluster.Node{Contention: new(0.5)}, old, down, cluster.Node{Contention: new(0.1)}).Contention; got == nil || *got != 0.5 {
+		t.Errorf("contention %v, want 0.5", got)
+	}
+}

@@ -4340,6 +4340,8 @@ export interface components {
             cpu_count: number;
             /** @description Percent of one CPU; 200 means two busy CPUs. */
             cpu_used_percent: number;
+            /** @description Total time that the sandbox has waited behind others for a CPU. The count can restart when the sandbox resumes or moves, or its node restarts. Absent if it is 0, for VMs, and on nodes before 0.6. */
+            cpu_waited_seconds?: number;
             /** Format: int64 */
             disk_total_bytes: number;
             /** Format: int64 */
@@ -4418,6 +4420,8 @@ export interface components {
             clock_ahead_seconds?: number;
             /** @description The projects that may use its container engine. If there are any, it serves no other project. */
             container_projects?: string[];
+            /** @description Share of the last seconds that its busy sandboxes have waited for a CPU, 0 to 1. Absent for nodes before 0.6. */
+            contention?: number;
             cordon_reason?: string;
             /** @description The node gets no new sandboxes, regardless of its state. */
             cordoned: boolean;
@@ -5658,6 +5662,8 @@ export interface components {
         };
         /** @description The physical capacity and the measured use of hosts at one time. */
         UtilizationSample: {
+            /** @description The highest CPU contention among the nodes, 0 to 1. Absent if none reports it. */
+            contention?: number;
             /** Format: date-time */
             time: string;
             total: components["schemas"]["Resources"];

@@ -617,6 +617,7 @@ Member:
 Metric:
   _: One sample of a sandbox's resource usage.
   cpu_used_percent: Percent of one CPU; 200 means two busy CPUs.
+  cpu_waited_seconds: Total time that the sandbox has waited behind others for a CPU. The count can restart when the sandbox resumes or moves, or its node restarts. Absent if it is 0, for VMs, and on nodes before 0.6.
 
 MoveVM:
   _: The destination of a VM.
@@ -656,6 +657,7 @@ Node:
   cordoned: The node gets no new sandboxes, regardless of its state.
   failures: Number of recent failures that the scheduler counts against the node.
   used_cpu: CPU utilization of the host, 0 to 1.
+  contention: Share of the last seconds that its busy sandboxes have waited for a CPU, 0 to 1. Absent for nodes before 0.6.
   disk_pressure: Set if the node rejects new sandboxes for lack of disk space. Gives the reason.
   problems: What the node's periodic checks of its host have found. The node still receives sandboxes.
   clock_ahead_seconds: How far the node's clock is ahead of the server's; negative if it is behind. Absent if the skew is harmless.
@@ -1249,6 +1251,7 @@ User:
 
 UtilizationSample:
   _: The physical capacity and the measured use of hosts at one time.
+  contention: The highest CPU contention among the nodes, 0 to 1. Absent if none reports it.
 
 VM:
   _: A VM with its own disk and operating system.

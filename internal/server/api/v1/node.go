@@ -107,7 +107,7 @@ func (h *nodeHandler) getUtilization(w http.ResponseWriter, r *http.Request) err
 		return err
 	}
 	return httpio.JSON(w, http.StatusOK, each(h.history.Of(n.ID, time.Now()), func(s utilization.Sample) client.UtilizationSample {
-		return client.UtilizationSample{Time: s.Time, Total: resourcesToWire(s.Total), Used: resourcesToWire(s.Used)}
+		return client.UtilizationSample{Time: s.Time, Total: resourcesToWire(s.Total), Used: resourcesToWire(s.Used), Contention: s.Contention}
 	}))
 }
 
@@ -240,7 +240,7 @@ func nodeToWire(n cluster.Node, hosts *scheduler.VMHosts) client.Node {
 		RegisteredAt: n.RegisteredAt, LastSeenAt: n.LastSeenAt, StateAt: n.StateAt.UTC(),
 		OwnLabels: n.Settings.Labels, Cordoned: n.Settings.Cordoned, CordonReason: n.Settings.Reason, Failures: n.Failures,
 		Taints: each(n.Settings.Taints, taintToWire), UsedCPU: n.UsedCPU, UsedMemory: n.UsedMemory, UsedDisk: n.UsedDisk,
-		DiskPressure: n.DiskPressure, ClockAheadSeconds: n.ClockAhead.Seconds(),
+		DiskPressure: n.DiskPressure, ClockAheadSeconds: n.ClockAhead.Seconds(), Contention: n.Contention,
 		Problems: each(n.Problems, func(p cluster.HostProblem) client.HostProblem { return client.HostProblem(p) }),
 		Address:  n.Address, CPUFeatures: n.CPUFeatures, Machine: resourcesToWire(n.Machine), Drain: drainToWire(n.Drain),
 		VMs: host.Count, VMMemoryBytes: host.Memory, VMMemoryLimitBytes: host.MemoryLimit, ContainerProjects: n.Projects.Names(),

@@ -88,7 +88,7 @@ func metricToWire(s sandboxes.Sample) client.Metric {
 	return client.Metric{
 		Time: s.Time, CPUCount: s.CPUCount, CPUUsedPercent: s.CPUUsedPercent, MemoryUsedBytes: s.MemoryUsedBytes,
 		MemoryTotalBytes: s.MemoryTotalBytes, MemoryCacheBytes: s.MemoryCacheBytes, DiskUsedBytes: s.DiskUsedBytes,
-		DiskTotalBytes: s.DiskTotalBytes,
+		DiskTotalBytes: s.DiskTotalBytes, CPUWaitedSeconds: s.CPUWaitedSeconds,
 	}
 }
 

@@ -1,7 +1,7 @@
 import { useQuery } from '@tanstack/react-query'
 import { api, unwrap } from '../../api/client'
 import { Chart } from '../../parts/chart'
-import { cores, size } from '../../parts/format'
+import { cores, percent, size } from '../../parts/format'
 import { Load } from '../../parts/load'
 import { Panel } from '../../parts/page'
 import { t } from '../../text'
@@ -39,6 +39,15 @@ export default function Utilization({ node }: { node?: string }) {
                 />
               )
             })}
+            {all.some(item => item.contention !== undefined) && (
+              <Chart
+                name={node ? t.nodes.contentionChart : t.nodes.highestContention}
+                times={all.map(item => Date.parse(item.time) / 1000)}
+                values={all.map(item => item.contention ?? null)}
+                limit={1}
+                format={percent}
+              />
+            )}
           </div>
         )}
       </Load>

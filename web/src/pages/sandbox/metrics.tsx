@@ -1,7 +1,7 @@
 import { keepPreviousData, useQuery } from '@tanstack/react-query'
 import { api, type Schema, unwrap } from '../../api/client'
 import { Chart } from '../../parts/chart'
-import { percent, size } from '../../parts/format'
+import { percent, size, span } from '../../parts/format'
 import { Load } from '../../parts/load'
 import { Empty } from '../../parts/message'
 import { Choices } from '../../parts/tabs'
@@ -35,13 +35,13 @@ export default function Metrics({ id, sandbox }: { id: string; sandbox: Schema<'
         />
       </div>
       <Load from={found}>
-        {all => (all.length === 0 ? <Empty title={t.logs.noMetrics} hint={t.logs.noMetricsHint} /> : <Charts of={all} />)}
+        {all => (all.length === 0 ? <Empty title={t.logs.noMetrics} hint={t.logs.noMetricsHint} /> : <Charts of={all} waits />)}
       </Load>
     </>
   )
 }
 
-export function Charts({ of: all }: { of: Schema<'Metric'>[] }) {
+export function Charts({ of: all, waits }: { of: Schema<'Metric'>[]; waits?: boolean }) {
   const times = all.map(item => new Date(item.time).getTime() / 1000)
   const last = all.at(-1)
   return (
@@ -68,6 +68,17 @@ export function Charts({ of: all }: { of: Schema<'Metric'>[] }) {
       <section className="panel">
         <Chart name={t.logs.disk} times={times} values={all.map(item => item.disk_used_bytes)} format={size} binary />
       </section>
+      {waits && (
+        <section className="panel">
+          <Chart
+            name={t.logs.waited}
+            times={times}
+            values={all.map(item => item.cpu_waited_seconds ?? 0)}
+            limit={10}
+            format={span}
+          />
+        </section>
+      )}
     </div>
   )
 }

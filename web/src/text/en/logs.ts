@@ -3,6 +3,7 @@ export const logs = {
   none: 'No logs yet',
   noneHint: 'Process starts and exits appear here. You can also use the CLI:',
   cpu: 'CPU',
+  waited: 'Total wait for a CPU',
   memory: 'Memory',
   disk: 'Disk',
   noMetrics: 'No metrics yet',

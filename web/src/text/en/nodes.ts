@@ -7,6 +7,8 @@ export const nodes = {
   state: 'State',
   sandboxes: 'Sandboxes',
   cpu: 'CPU',
+  contentionChart: 'CPU contention',
+  highestContention: 'Highest CPU contention',
   memory: 'Memory',
   disk: 'Disk',
   version: 'Version',

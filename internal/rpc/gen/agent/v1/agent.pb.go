@@ -7728,6 +7728,8 @@ type MetricSample struct {
 	MemoryCacheBytes int64   `protobuf:"varint,6,opt,name=memory_cache_bytes,json=memoryCacheBytes,proto3" json:"memory_cache_bytes,omitempty"`
 	DiskUsedBytes    int64   `protobuf:"varint,7,opt,name=disk_used_bytes,json=diskUsedBytes,proto3" json:"disk_used_bytes,omitempty"`
 	DiskTotalBytes   int64   `protobuf:"varint,8,opt,name=disk_total_bytes,json=diskTotalBytes,proto3" json:"disk_total_bytes,omitempty"`
+	// How long the guest has waited for a CPU in total. Nodes before 0.6 never set it.
+	CpuWaitedSeconds float64 `protobuf:"fixed64,9,opt,name=cpu_waited_seconds,json=cpuWaitedSeconds,proto3" json:"cpu_waited_seconds,omitempty"`
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache
 }
@@ -7814,6 +7816,13 @@ func (x *MetricSample) GetDiskUsedBytes() int64 {
 func (x *MetricSample) GetDiskTotalBytes() int64 {
 	if x != nil {
 		return x.DiskTotalBytes
+	}
+	return 0
+}
+
+func (x *MetricSample) GetCpuWaitedSeconds() float64 {
+	if x != nil {
+		return x.CpuWaitedSeconds
 	}
 	return 0
 }
@@ -9505,8 +9514,10 @@ type Load struct {
 	// Despite disk_pressure, the node serves all projects but the barred ones, which have caused it.
 	ReserveOpen    bool     `protobuf:"varint,25,opt,name=reserve_open,json=reserveOpen,proto3" json:"reserve_open,omitempty"`
 	BarredProjects []string `protobuf:"bytes,26,rep,name=barred_projects,json=barredProjects,proto3" json:"barred_projects,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// The share of the last seconds that busy guests have waited for a CPU, from 0 to 1. Nodes before 0.6 omit it.
+	Contention    *float64 `protobuf:"fixed64,27,opt,name=contention,proto3,oneof" json:"contention,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Load) Reset() {
@@ -9663,6 +9674,13 @@ func (x *Load) GetBarredProjects() []string {
 		return x.BarredProjects
 	}
 	return nil
+}
+
+func (x *Load) GetContention() float64 {
+	if x != nil && x.Contention != nil {
+		return *x.Contention
+	}
+	return 0
 }
 
 // HostProblem is a condition of a node's host that impairs its sandboxes.
@@ -10367,7 +10385,7 @@ const file_agent_v1_agent_proto_rawDesc = "" +
 	"\x0eMetricsRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x120\n" +
 	"\x05start\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x05start\x12,\n" +
-	"\x03end\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\x03end\"\xdf\x02\n" +
+	"\x03end\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\x03end\"\x8d\x03\n" +
 	"\fMetricSample\x12.\n" +
 	"\x04time\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\x12\x1b\n" +
 	"\tcpu_count\x18\x02 \x01(\x03R\bcpuCount\x12(\n" +
@@ -10376,7 +10394,8 @@ const file_agent_v1_agent_proto_rawDesc = "" +
 	"\x12memory_total_bytes\x18\x05 \x01(\x03R\x10memoryTotalBytes\x12,\n" +
 	"\x12memory_cache_bytes\x18\x06 \x01(\x03R\x10memoryCacheBytes\x12&\n" +
 	"\x0fdisk_used_bytes\x18\a \x01(\x03R\rdiskUsedBytes\x12(\n" +
-	"\x10disk_total_bytes\x18\b \x01(\x03R\x0ediskTotalBytes\"C\n" +
+	"\x10disk_total_bytes\x18\b \x01(\x03R\x0ediskTotalBytes\x12,\n" +
+	"\x12cpu_waited_seconds\x18\t \x01(\x01R\x10cpuWaitedSeconds\"C\n" +
 	"\x0fMetricsResponse\x120\n" +
 	"\asamples\x18\x01 \x03(\v2\x16.agent.v1.MetricSampleR\asamples\"e\n" +
 	"\vLogsRequest\x12\x0e\n" +
@@ -10525,7 +10544,7 @@ const file_agent_v1_agent_proto_rawDesc = "" +
 	"\x05value\x18\x02 \x01(\bR\x05value:\x028\x01\",\n" +
 	"\x16RemoveImageCopyRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\"\x19\n" +
-	"\x17RemoveImageCopyResponse\"\xfe\x04\n" +
+	"\x17RemoveImageCopyResponse\"\xb2\x05\n" +
 	"\x04Load\x12/\n" +
 	"\bcapacity\x18\x01 \x01(\v2\x13.agent.v1.ResourcesR\bcapacity\x121\n" +
 	"\tallocated\x18\x02 \x01(\v2\x13.agent.v1.ResourcesR\tallocated\x12\x1c\n" +
@@ -10548,7 +10567,11 @@ const file_agent_v1_agent_proto_rawDesc = "" +
 	"\rmax_sandboxes\x18\x17 \x01(\x05R\fmaxSandboxes\x12\x1b\n" +
 	"\trun_queue\x18\x18 \x01(\x01R\brunQueue\x12!\n" +
 	"\freserve_open\x18\x19 \x01(\bR\vreserveOpen\x12'\n" +
-	"\x0fbarred_projects\x18\x1a \x03(\tR\x0ebarredProjects\"S\n" +
+	"\x0fbarred_projects\x18\x1a \x03(\tR\x0ebarredProjects\x12#\n" +
+	"\n" +
+	"contention\x18\x1b \x01(\x01H\x00R\n" +
+	"contention\x88\x01\x01B\r\n" +
+	"\v_contention\"S\n" +
 	"\vHostProblem\x12\x14\n" +
 	"\x05check\x18\x01 \x01(\tR\x05check\x12\x16\n" +
 	"\x06detail\x18\x02 \x01(\tR\x06detail\x12\x16\n" +
@@ -11098,6 +11121,7 @@ func file_agent_v1_agent_proto_init() {
 	}
 	file_agent_v1_agent_proto_msgTypes[60].OneofWrappers = []any{}
 	file_agent_v1_agent_proto_msgTypes[119].OneofWrappers = []any{}
+	file_agent_v1_agent_proto_msgTypes[135].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
