@@ -93,7 +93,7 @@ func MaybeGuard() {
 func awaitDismissal() bool {
 	for {
 		ready, err := unix.Poll([]unix.PollFd{{Fd: 0, Events: unix.POLLIN}}, int(guardTimeout.Milliseconds()))
-		if err == unix.EINTR { //nolint:errorlint // an errno
+		if err == unix.EINTR {
 			continue
 		}
 		var got [1]byte

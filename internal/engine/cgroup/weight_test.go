@@ -8,6 +8,7 @@ import (
 	"os"
 	"os/exec"
 	"runtime"
+	"strconv"
 	"strings"
 	"sync"
 	"syscall"
@@ -108,7 +109,7 @@ func TestSharesOfBusyGuests(t *testing.T) {
 	c := withBusyGuests(t)
 	const alone, saved = 0, 1
 	for i := range busyGuests() {
-		c.Groups().Assign(guestName(i), engine.Tenant{Project: fmt.Sprint(i == alone), MilliCPU: busyMilliCPU, TakesTurns: true})
+		c.Groups().Assign(guestName(i), engine.Tenant{Project: strconv.FormatBool(i == alone), MilliCPU: busyMilliCPU, TakesTurns: true})
 	}
 	ctx, cancel := context.WithCancel(t.Context())
 	var scheduling sync.WaitGroup

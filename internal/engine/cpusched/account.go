@@ -29,6 +29,8 @@ type project struct {
 	members int
 	vtime   time.Duration
 	clock   clock // of its guests
+	// yields means that it is ahead of a project that more turns cannot help, because all busy guests of that one have a turn.
+	yields bool
 	tally
 }
 

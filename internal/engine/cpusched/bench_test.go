@@ -2,6 +2,7 @@ package cpusched
 
 import (
 	"fmt"
+	"strconv"
 	"testing"
 	"time"
 )
@@ -13,18 +14,18 @@ func BenchmarkLargeHost(b *testing.B) {
 		b.Run(fmt.Sprint("busy=", busy), func(b *testing.B) {
 			h := newSimHost(96)
 			for project := range 10 {
-				h.add(fmt.Sprint(project), busy/10, forever)
-				h.add(fmt.Sprint(project), 300-busy/10, 0)
+				h.add(strconv.Itoa(project), busy/10, forever)
+				h.add(strconv.Itoa(project), 300-busy/10, 0)
 			}
 			now, own := time.Now(), time.Duration(0)
 			h.becameContended(now)
 			h.now = now
 			second := func() {
-				for step := range time.Second / simStep {
+				for at := time.Duration(0); at < time.Second; at += simStep {
 					h.divideCPUs()
-					if now = now.Add(simStep); step*simStep%tick == 0 {
+					if now = now.Add(simStep); at%tick == 0 {
 						began := time.Now()
-						if h.step(now); step*simStep%CheckInterval == 0 {
+						if h.step(now); at%CheckInterval == 0 {
 							h.staysContended(now)
 						}
 						own += time.Since(began)

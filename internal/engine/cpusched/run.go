@@ -15,6 +15,8 @@ const (
 	// The weights of guests that may run and of those that wait. They are the extremes of cgroup v2.
 	highWeight = 100_000
 	lowWeight  = 2
+	// yieldingWeight replaces highWeight in a project that yields.
+	yieldingWeight = highWeight / 16
 	// unknownWeight is the weight of a cgroup that someone else has written.
 	unknownWeight = -1
 
@@ -154,6 +156,8 @@ func (s *Scheduler) weight(g *guest) int64 {
 		return max(lowWeight, int64(highWeight*s.trickle(g)))
 	case g.state == running && g.turn == regularTurn && s.topShare > 0 && g.share > 0:
 		return max(lowWeight, int64(highWeight*g.share/s.topShare))
+	case g.project.yields && g.wantsCPU() && (g.state != running || g.turn != overdueTurn):
+		return yieldingWeight
 	}
 	return highWeight
 }

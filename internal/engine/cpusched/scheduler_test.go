@@ -69,6 +69,31 @@ func TestProjectsGetEqualShares(t *testing.T) {
 	}
 }
 
+// A project with one guest always has a turn, so more turns cannot make up for what the other project takes beside it.
+func TestSmallProjectRetainsItsShare(t *testing.T) {
+	for name, work := range map[string]time.Duration{"extra turns": forever, "bursts": 25 * time.Millisecond} {
+		simulate(t, 2, func(t *testing.T, h *simHost) {
+			t.Helper()
+			one, many := h.add("one", 1, forever), h.add("many", 30, work)
+			for _, g := range many {
+				g.threads = 0.3
+			}
+			r := rand.New(rand.NewPCG(1, 2))
+			wake := func() {
+				if g := many[r.IntN(len(many))]; g.work == 0 {
+					g.work = work
+					h.Requested(g.id)
+				}
+			}
+			h.foreign = 0.8
+			h.run(settleTime, wake)
+			if got := h.measureShares(time.Minute, [][]*simGuest{one}, wake)[0]; got < 0.54 {
+				t.Errorf("beside %s, it gets %.2f of 1.2 CPUs", name, got)
+			}
+		})
+	}
+}
+
 func TestUnusedShareGoesToOthers(t *testing.T) {
 	simulate(t, 8, func(t *testing.T, h *simHost) {
 		t.Helper()

@@ -2,6 +2,7 @@ package cpusched
 
 import (
 	"cmp"
+	"math"
 	"slices"
 	"time"
 )
@@ -87,6 +88,7 @@ func (s *Scheduler) decide(elapsed time.Duration) {
 	}
 	s.startRegular(&taken)
 	s.countWaits(queue, elapsed, taken)
+	s.chooseYielding()
 	s.advanceClocks()
 }
 
@@ -227,6 +229,18 @@ func (s *Scheduler) countWaits(queue []*guest, elapsed time.Duration, taken occu
 		s.interval.queued = true
 	}
 	s.interval.turns += time.Duration(float64(elapsed) * (taken.regular + float64(taken.urgent+taken.overdue)))
+}
+
+func (s *Scheduler) chooseYielding() {
+	behind := time.Duration(math.MaxInt64)
+	for _, p := range s.projects {
+		if p.slots > 0 && len(p.queue) == 0 {
+			behind = min(behind, p.vtime)
+		}
+	}
+	for _, p := range s.projects {
+		p.yields = p.vtime-maxProjectCredit*time.Duration(s.cpus)/2 > behind
+	}
 }
 
 // advanceClocks advances the clocks of both levels. Where nobody waits, nobody is in debt.
