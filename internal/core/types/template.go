@@ -205,7 +205,7 @@ type Build struct {
 	Engine    Engine        `json:"engine,omitempty"`
 	Resources Resources     `json:"resources"`
 	Guest     GuestSettings `json:"guest,omitzero"`
-	// MaxResources limits the size that a create may request. A zero field sets no limit.
+	// MaxResources limits the size that a create or resize may request. A zero field sets no limit.
 	MaxResources Resources `json:"max_resources,omitzero"`
 	// Config is nil for builds of version 0.1, whose nodes stored it with the image.
 	Config       *ImageConfig `json:"config,omitempty"`

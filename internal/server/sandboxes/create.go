@@ -259,9 +259,8 @@ func (c *Manager) createMessage(p types.Project, t types.Template, b types.Build
 	if err := cluster.CheckResources(want); err != nil {
 		return nil, err
 	}
-	if limit := cluster.OrElse(b.MaxResources, req.Resources); !req.Resources.Fits(limit) {
-		return nil, errdefs.Invalidf("the requested size exceeds the maxCpuCount or maxMemoryMB of template %q: request at most %d CPUs and %d MiB",
-			templates.NameFor(t, req.Template), cmp.Or(limit.MilliCPU, own.MilliCPU)/1000, cmp.Or(limit.MemoryBytes, own.MemoryBytes)>>20)
+	if err := checkMaxSize(templates.NameFor(t, req.Template), &b, req.Resources, own); err != nil {
+		return nil, err
 	}
 	engine, err := c.engineOf(p, &t, &b, &req)
 	if err != nil {
@@ -287,6 +286,9 @@ func (c *Manager) createMessage(p types.Project, t types.Template, b types.Build
 	case b.Checkpoint == "" || b.Engine != engine:
 	case want == own:
 		msg.CheckpointId = b.ID
+	case b.Checkpoint == types.CheckpointFiles && t.Kind == types.TemplateSnapshot:
+		return nil, errdefs.Invalidf("a sandbox from snapshot %q has the snapshot's size; omit the resources, and resize the sandbox afterwards",
+			msg.GetTemplateName())
 	case t.Kind == types.TemplateSnapshot || b.StartCommand+b.ReadyCommand != "" || !recipe.HasServices(b.Guest.Env): // a boot starts only services
 		return nil, errdefs.Invalidf("template %q contains saved processes, so its resources cannot be changed; omit the resources",
 			msg.GetTemplateName())

@@ -1,9 +1,11 @@
 package sandboxes
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
@@ -25,7 +27,32 @@ func (c *Manager) Resize(ctx context.Context, id types.SandboxID, size types.Res
 	if size == (types.Resources{}) {
 		return types.Sandbox{}, errdefs.Invalidf("no resources were specified: set the CPUs, the memory or the disk")
 	}
+	if err := c.checkResize(ctx, &h.Sandbox, size); err != nil {
+		return types.Sandbox{}, err
+	}
 	return c.reboot(ctx, h, size, "resize")
+}
+
+// checkResize applies the maximum size of the sandbox's template, while that exists.
+func (c *Manager) checkResize(ctx context.Context, s *types.Sandbox, size types.Resources) error {
+	t, err := c.templates.Records.Template(ctx, string(s.TemplateID))
+	if errors.Is(err, errdefs.ErrUnavailable) {
+		return err
+	}
+	if i := slices.IndexFunc(t.Builds, func(b types.Build) bool { return b.ImageDigest == s.ImageDigest }); i >= 0 {
+		return checkMaxSize(cmp.Or(s.TemplateName, string(t.ID)), &t.Builds[i], size, s.Resources)
+	}
+	return nil
+}
+
+// checkMaxSize rejects a size above the maximum of a build. Zero fields of size are not requested, and are those of current.
+func checkMaxSize(template string, b *types.Build, size, current types.Resources) error {
+	limit := cluster.OrElse(b.MaxResources, size)
+	if size.Fits(limit) {
+		return nil
+	}
+	return errdefs.Invalidf("the requested size exceeds the maxCpuCount or maxMemoryMB of template %q: request at most %d CPUs and %d MiB",
+		template, cmp.Or(limit.MilliCPU, current.MilliCPU)/1000, cmp.Or(limit.MemoryBytes, current.MemoryBytes)>>20)
 }
 
 // Restart reboots a running or paused sandbox from its files. It keeps its state and timeout. Errors: those of Resize.

@@ -27,7 +27,7 @@ type BuildSpec struct {
 	Tags []string
 	// Resources is the size of its sandboxes. Zero fields inherit from the previous build, the base template or the default.
 	Resources types.Resources
-	// MaxResources limits the size that a create may request. A zero field sets no limit.
+	// MaxResources limits the size that a create or resize may request. A zero field sets no limit.
 	MaxResources types.Resources
 	// Engine runs its sandboxes. Empty leaves the template's setting unchanged.
 	Engine string

@@ -76,6 +76,8 @@ async def test_sizes(create):
     await call(sandbox.pause())
     with pytest.raises(e2b.SandboxException, match="memoryMB cannot change"):
         await call(sandbox.connect(on_resume={"action": "restore", "memory_mb": 384}))
+    with pytest.raises(e2b.SandboxException, match=r"400.*not large enough"):
+        await call(sandbox.connect(on_resume={"action": "reboot", "memory_mb": 10**9}))
     await call(sandbox.connect(on_resume={"action": "reboot", "cpu_count": 2, "memory_mb": 384}))
     assert await size(sandbox) == (2, 384)
     assert await output(sandbox, "cat kept") == "yes"
@@ -95,7 +97,11 @@ async def test_template(sdk, create, name, tmp_path):
     image = os.environ["E2E_REGISTRY"] + "/task:root"
     recipe = sdk.Template(file_context_path=tmp_path).from_image(image).copy("data", "/data").run_cmd("cat /data >/tmp/copy")
     build = await call(sdk.Template.build(recipe, name, cpu_count=1, max_cpu_count=2, memory_mb=256, max_memory_mb=512))
-    assert await output(await create(name, memory_mb=512), "cat /tmp/copy") == name
+    sandbox = await create(name, memory_mb=512)
+    assert await output(sandbox, "cat /tmp/copy") == name
+    await call(sandbox.pause())
+    with pytest.raises(e2b.SandboxException, match="maxMemoryMB"):
+        await call(sandbox.connect(on_resume={"action": "reboot", "memory_mb": 640}))
     with pytest.raises(e2b.SandboxException, match="maxMemoryMB"):
         await create(name, memory_mb=640)
     await call(sdk.Template.assign_tags(name + ":default", "v1"))

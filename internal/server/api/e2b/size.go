@@ -38,7 +38,11 @@ func (h *sandboxHandler) resizePaused(r *http.Request, id types.SandboxID, body 
 		return err
 	}
 	if box.PausedKind != types.CheckpointFiles && kind(body.Memory) != types.CheckpointFiles {
-		return errdefs.Unsupportedf("cpuCount and memoryMB cannot change while a sandbox's memory is restored: omit them, or reboot it with memory false")
+		return errdefs.Unsupportedf("cpuCount and memoryMB cannot change while a sandbox's memory is restored: " +
+			"omit them, or reboot the sandbox (action \"reboot\" in the SDKs, memory false in the API)")
+	}
+	if n, ok := h.cluster.Nodes.Record(box.NodeID); ok && !want.Fits(n.Capacity) { // the SDKs would retry the node's 503
+		return errdefs.Invalidf("the sandbox's node is not large enough: it admits at most %d CPUs and %d MiB", n.Capacity.MilliCPU/1000, n.Capacity.MemoryBytes/mib)
 	}
 	// The resize discards the memory, so the resume must not fail on its arguments afterwards.
 	if err := h.cluster.Limits.CheckTimeout(timeout, time.Second); err != nil {
