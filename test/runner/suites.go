@@ -60,6 +60,8 @@ func unitParts() []part {
 			// These run for long, or need programs that `make test` does not install.
 			"internal/engine/container", "internal/engine/gvisor/...", "internal/engine/qemu", "internal/image", "internal/image/erofs", "internal/node/agent",
 			"internal/node/egress", "internal/node/guestnet", "internal/node/vmm", "internal/node/volume/...", "internal/rpc/link", "internal/server/store", "test/runner",
+			// This saturates the CPUs.
+			"internal/engine/cgroup",
 			// Each of these links most of the product.
 			"internal/cli/...", "internal/daemon/...", "internal/installer/...",
 			// Each of these compiles most of the server again.

@@ -15,8 +15,8 @@ const (
 	// The weights of guests that may run and of those that wait. They are the extremes of cgroup v2.
 	highWeight = 100_000
 	lowWeight  = 2
-	// yieldingWeight replaces highWeight in a project that yields.
-	yieldingWeight = highWeight / 16
+	// In a project that yields, yieldFactor divides the weights of bursts and requests, and its square those of regular turns.
+	yieldFactor = 4
 	// unknownWeight is the weight of a cgroup that someone else has written.
 	unknownWeight = -1
 
@@ -145,21 +145,28 @@ func (s *Scheduler) book(g *guest, used, passed time.Duration) {
 		return
 	}
 	// The bucket leaks half of what the guest could get, so it fills only if the guest takes all that it is given.
-	leak := time.Duration(s.available() / 2 * float64(passed))
+	leak := time.Duration(s.available(g) / 2 * float64(passed))
 	g.burst, g.recent = max(0, g.burst-leak)+used, g.recent+used
 }
 
 // weight returns the weight that a guest should have. It requires mu.
 func (s *Scheduler) weight(g *guest) int64 {
+	regular, yield := g.state == running && g.turn == regularTurn, 1.0
+	if g.project.yields {
+		yield = yieldFactor
+	}
+	part := 1.0
 	switch {
 	case g.state == waiting:
-		return max(lowWeight, int64(highWeight*s.trickle(g)))
-	case g.state == running && g.turn == regularTurn && s.topShare > 0 && g.share > 0:
-		return max(lowWeight, int64(highWeight*g.share/s.topShare))
-	case g.project.yields && g.wantsCPU() && (g.state != running || g.turn != overdueTurn):
-		return yieldingWeight
+		part = s.trickle(g)
+	case regular && s.topShare > 0 && g.share > 0:
+		part = g.share / s.topShare
+	case regular: // extra turns must not take from those that go first
+		part = float64(s.cpus) / float64(s.cpus+s.extra) / (yield * yield)
+	case g.wantsCPU() && g.operations == 0 && (g.state == unqueued || g.turn == requestTurn):
+		part = 1 / yield
 	}
-	return highWeight
+	return max(lowWeight, int64(highWeight*part))
 }
 
 // trickle returns how much of a CPU a guest gets while it waits. Containers and VMs get half of their share that way, because short time

@@ -331,7 +331,7 @@ func TestGuestsThatWaitForTheDiskGetMoreTurns(t *testing.T) {
 		var inTurns, all float64
 		h.run(20*time.Second, func() {
 			for _, g := range h.list {
-				if all += g.rate; g.weight == highWeight {
+				if all += g.rate; g.weight > g.tenant.MilliCPU {
 					inTurns += g.rate
 				}
 			}

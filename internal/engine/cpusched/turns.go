@@ -149,13 +149,17 @@ func (s *Scheduler) turnIsOver(g *guest) bool {
 	return s.idle(g) || age >= turnTime && g.quiet == 0
 }
 
-// available returns the number of CPUs that a guest with the high weight can expect.
-func (s *Scheduler) available() float64 {
-	return max(s.rate, minRate) / float64(max(s.bursting, s.recent)+s.cpus)
+// available returns the number of CPUs that a guest can expect while it does not wait.
+func (s *Scheduler) available(g *guest) float64 {
+	part := 1.0
+	if g.written > lowWeight {
+		part = float64(g.written) / highWeight
+	}
+	return part * max(s.rate, minRate) / float64(max(s.bursting, s.recent)+s.cpus)
 }
 
 func (s *Scheduler) idle(g *guest) bool {
-	return g.quiet >= minQuietTicks && float64(g.quiet)*float64(tick)*s.available() >= float64(idleAfter)
+	return g.quiet >= minQuietTicks && float64(g.quiet)*float64(tick)*s.available(g) >= float64(idleAfter)
 }
 
 func (s *Scheduler) solvent(p *project) bool {
