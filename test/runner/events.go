@@ -17,8 +17,8 @@ const retryAttr = "retry"
 
 // event is one line of `go test -json`.
 type event struct {
-	Action, Package, ImportPath, Test, Output, Key, Value string
-	Elapsed                                               float64
+	Action, Package, ImportPath, Test, Output, OutputType, Key, Value string
+	Elapsed                                                           float64
 }
 
 // result is the outcome of one top-level test. It has no test name if a package failed outside its tests.
@@ -31,8 +31,9 @@ type result struct {
 	reason string
 	// cpu is known only for a test that has its own process.
 	wall, cpu time.Duration
-	output    []string
-	retries   []string
+	// errors are the lines of output that Error and Fatal wrote.
+	output, errors []string
+	retries        []string
 
 	finished bool
 }
@@ -99,6 +100,9 @@ func (c *collector) add(e event) {
 		r.cached = r.cached || e.Test == "" && strings.HasSuffix(e.Output, "\t(cached)\n")
 		if !c.passed[[2]string{e.Package, e.Test}] && !strings.HasPrefix(e.Output, "=== ") && !strings.HasPrefix(strings.TrimSpace(e.Output), "--- PASS") {
 			r.output = append(r.output, e.Output)
+		}
+		if e.OutputType == "error" || e.OutputType == "error-continue" {
+			r.errors = append(r.errors, e.Output)
 		}
 	case "attr":
 		if e.Key == retryAttr {

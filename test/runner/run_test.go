@@ -151,6 +151,27 @@ func TestMany(t *testing.T) {
 	}
 }
 
+func TestSummaryShowsTheFirstErrors(t *testing.T) {
+	t.Chdir(newModule(t, map[string]string{"a/a_test.go": `package a
+import "testing"
+func TestNoisy(t *testing.T) {
+	t.Error("the cause\nits detail")
+	for range 20 { t.Log("cleaning up"); t.Error("a consequence") }
+	t.Log("cleaned up")
+}
+func TestPanics(t *testing.T) { t.Log("last step"); panic("out of range") }`}))
+	out, _ := execute(t, []part{{suite: "a", paths: []string{"a"}, timeout: time.Minute}}, t.TempDir(), "test")
+	_, summary, _ := strings.Cut(out, "Failures: 2")
+	for _, want := range []string{"the cause", "its detail", "last step", "panic: out of range"} {
+		if !strings.Contains(summary, want) {
+			t.Errorf("want %q in the summary:\n%s", want, summary)
+		}
+	}
+	if strings.Contains(summary, "clean") || strings.Count(summary, "a consequence") > 10 {
+		t.Errorf("want only the first errors in the summary:\n%s", summary)
+	}
+}
+
 func TestStartWithSlack(t *testing.T) {
 	const slack = timerSlack + 1 // this test may have inherited timerSlack
 	var out strings.Builder

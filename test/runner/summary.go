@@ -87,7 +87,7 @@ func printProblems(out io.Writer, results []*result) {
 			retries = append(retries, "  "+res.title()+": "+what+"\n")
 		}
 		if !res.passed {
-			failures = append(failures, "  "+res.title()+": "+cmp.Or(res.reason, "failed")+"\n"+excerpt(res.output))
+			failures = append(failures, "  "+res.title()+": "+cmp.Or(res.reason, "failed")+"\n"+excerpt(res))
 		}
 	}
 	_, _ = fmt.Fprintf(out, "\nRetries: %d\n%s", len(retries), strings.Join(retries, ""))
@@ -100,16 +100,20 @@ var (
 	harnessLine = regexp.MustCompile(`: end of the (daemon's log|log of \S+):|: (\S+: )?(cloister|env|sh) \[`)
 )
 
-// excerpt returns the last messages of a failed test. A reader who sees only the end of a long log needs them.
-func excerpt(output []string) string {
-	const maxLines = 4
-	var lines []string
-	for _, line := range output {
-		if messageLine.MatchString(line) && !harnessLine.MatchString(line) {
-			lines = append(lines, fmt.Sprintf("      %.300s\n", strings.TrimSpace(line)))
-		}
+// excerpt returns the first errors of a failed test, or its last messages if it has reported none. A reader who sees only the end of a long
+// log needs them.
+func excerpt(res *result) string {
+	const maxErrors, maxMessages = 8, 4
+	lines := res.errors[:min(len(res.errors), maxErrors)]
+	if len(lines) == 0 {
+		lines = filter(res.output, func(line string) bool { return messageLine.MatchString(line) && !harnessLine.MatchString(line) })
+		lines = lines[max(0, len(lines)-maxMessages):]
 	}
-	return strings.Join(lines[max(0, len(lines)-maxLines):], "")
+	var out strings.Builder
+	for _, line := range lines {
+		fmt.Fprintf(&out, "      %.300s\n", strings.TrimSpace(line))
+	}
+	return out.String()
 }
 
 // printOmitted lists the suites of the tiers above those that ran.
