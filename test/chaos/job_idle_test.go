@@ -17,11 +17,12 @@ import (
 	"github.com/cloister-dev/cloister/client"
 	"github.com/cloister-dev/cloister/internal/daemon/config"
 	"github.com/cloister-dev/cloister/internal/image"
+	"github.com/cloister-dev/cloister/internal/node/loopfs"
 	"github.com/cloister-dev/cloister/test/harness"
 )
 
-// usage is what a host uses. Descriptors and memory are the daemon's.
-type usage struct{ processes, mounts, descriptors, memoryMiB, diskMiB int }
+// usage is what a host uses. Descriptors and memory are the daemon's. imageMiB is the space that its storage image takes from the disk.
+type usage struct{ processes, mounts, descriptors, memoryMiB, diskMiB, imageMiB int }
 
 // roleOf returns the name under which a host's idle usage is recorded. All nodes share one, because the job replaces some.
 func (j *job) roleOf(m *harness.Machine) string {
@@ -45,6 +46,7 @@ func (j *job) measure() map[string]usage {
 		a, b := most[j.roleOf(m)], usageOf(m)
 		most[j.roleOf(m)] = usage{
 			max(a.processes, b.processes), max(a.mounts, b.mounts), max(a.descriptors, b.descriptors), max(a.memoryMiB, b.memoryMiB), max(a.diskMiB, b.diskMiB),
+			max(a.imageMiB, b.imageMiB),
 		}
 	}
 	return most
@@ -57,12 +59,23 @@ func usageOf(m *harness.Machine) usage {
 	status, _ := os.ReadFile(proc + "/status")
 	_, anonymous, _ := strings.Cut(string(status), "RssAnon:")
 	kib, _ := strconv.Atoi(strings.Fields(anonymous + " 0")[0])
-	return usage{len(m.Processes()), strings.Count(string(mounts), " "+m.Dir+"/"), len(descriptors), kib >> 10, int(diskOf(m) >> 20)}
+	storage := allocated(filepath.Join(m.DataDir(), "storage.img"))
+	return usage{len(m.Processes()), strings.Count(string(mounts), " "+m.Dir+"/"), len(descriptors), kib >> 10, int(diskOf(m) >> 20), int(storage >> 20)}
 }
 
-// diskOf returns the size of a host's files, without its logs and its caches that have a limit. checkImages covers the images.
+// allocated returns the disk space of a file in bytes, or 0 if it does not exist.
+func allocated(path string) int64 {
+	var st syscall.Stat_t
+	if syscall.Lstat(path, &st) != nil {
+		return 0
+	}
+	return st.Blocks * 512
+}
+
+// diskOf returns the size of a host's files, without its logs and its caches that have a limit. checkImages covers the images. The
+// balloon stands for space that the storage image has returned.
 func diskOf(m *harness.Machine) (bytes int64) {
-	bounded := []string{"storage.img", "server/audit", "server/store/member/wal", "node/images"}
+	bounded := []string{"storage.img", "node/balloon", "server/audit", "server/store/member/wal", "node/images"}
 	_ = filepath.WalkDir(m.DataDir(), func(path string, d fs.DirEntry, err error) error {
 		if err != nil {
 			return nil //nolint:nilerr // it has just been deleted
@@ -71,10 +84,7 @@ func diskOf(m *harness.Machine) (bytes int64) {
 		case skip && d.IsDir():
 			return fs.SkipDir
 		case !skip:
-			var st syscall.Stat_t
-			if syscall.Lstat(path, &st) == nil {
-				bytes += st.Blocks * 512
-			}
+			bytes += allocated(path)
 		}
 		return nil
 	})
@@ -83,9 +93,10 @@ func diskOf(m *harness.Machine) (bytes int64) {
 
 // exceeds reports whether u is more than the idle usage, and what may remain of any amount of work.
 func (u usage) exceeds(idle usage) bool {
+	const surplusMiB = 5 << 10 // an image returns a surplus of 4 GiB, and XFS has metadata
 	parked := config.Default().PrestartedSentries
 	return u.processes > idle.processes+parked+1 || u.mounts > idle.mounts || u.descriptors > idle.descriptors+3*parked ||
-		u.memoryMiB > idle.memoryMiB+64 || u.diskMiB > idle.diskMiB+64
+		u.memoryMiB > idle.memoryMiB+64 || u.diskMiB > idle.diskMiB+64 || u.imageMiB > max(idle.imageMiB, loopfs.MinHeadroom>>20)+surplusMiB
 }
 
 // cleanUp deletes the job's templates, and waits until each host is back at its idle usage.
