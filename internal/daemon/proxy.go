@@ -55,7 +55,7 @@ func (d *daemon) buildProxy(context.Context) error {
 			return fmt.Errorf("build routing table: %w", err)
 		}
 		p.table = table
-		cfg.Router, cfg.Dialer, cfg.Signatures = table, remoteGuests{table, p.member.reach, d.node}, table
+		cfg.Router, cfg.Sync, cfg.Dialer, cfg.Signatures = table, table.Sync, remoteGuests{table, p.member.reach, d.node}, table
 	}
 	var err error
 	if p.handler, err = proxy.New(cfg); err != nil {

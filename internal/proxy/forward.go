@@ -49,7 +49,7 @@ func newForwarder(cfg Config, m *metrics) *forwarder {
 	}
 	return &forwarder{
 		guests:       g,
-		waits:        &waits{router: cfg.Router, guests: g, signatures: cfg.Signatures, timeout: cfg.WaitTimeout, metrics: m},
+		waits:        &waits{router: cfg.Router, sync: cfg.Sync, guests: g, signatures: cfg.Signatures, timeout: cfg.WaitTimeout, metrics: m},
 		holders:      &holders{server: cfg.Signatures, router: cfg.Router, guests: g, every: recheckEvery, verdicts: make(map[types.Holder]verdict)},
 		router:       cfg.Router,
 		uploads:      semaphore.NewWeighted(uploadBudget),

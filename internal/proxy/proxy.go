@@ -74,6 +74,8 @@ type signatures interface {
 // Config configures a Proxy.
 type Config struct {
 	Router router
+	// Sync returns once Router has the changes that the server made before the call, or cannot get them now. It is nil if Router never lags.
+	Sync   func(context.Context)
 	Dialer dialer
 	// Signatures may be nil. File URLs without a sandbox are then rejected, no signed URL resumes a secure sandbox, and no token
 	// counts as revoked.

@@ -102,6 +102,29 @@ func (rs *resolver) find(ctx context.Context, t target, h head) (destination, *f
 			return destination{}, fail
 		}
 	}
+	dest, fail := rs.authenticate(ctx, t, h, signer)
+	if rs.waits.sync != nil && (fail != nil && fail.cause == causeDenied || dest.hasWrongToken()) {
+		rs.waits.sync(ctx) // the client may just have rotated the tokens
+		dest, fail = rs.authenticate(ctx, t, h, signer)
+	}
+	if fail != nil {
+		return destination{}, fail
+	}
+	if fail := rs.holders.admit(ctx, t, dest.holders); fail != nil {
+		return destination{}, fail
+	}
+	if dest, fail = rs.waits.serving(ctx, dest); fail != nil {
+		return dest, fail
+	}
+	if dest.agentAuth, fail = rs.agentAuthFor(ctx, dest, h.client); fail != nil || dest.agentAuth.signer == "" {
+		return dest, fail
+	}
+	dest.holders.access = dest.agentAuth.signer
+	return dest, rs.holders.admit(ctx, t, dest.holders)
+}
+
+// authenticate checks a request's tokens against its sandbox's route. signer is the holder of the signature that selected the sandbox.
+func (rs *resolver) authenticate(ctx context.Context, t target, h head, signer types.Holder) (destination, *failure) {
 	route, err := rs.router.Route(ctx, t.id)
 	if err != nil {
 		return destination{}, unrouted(ctx, t, err)
@@ -116,17 +139,12 @@ func (rs *resolver) find(ctx context.Context, t target, h head) (destination, *f
 	if dest.credentials.valid || dest.credentials.signed.Signature != "" || route.Traffic != "" {
 		dest.holders.series = tokenSeries(&route)
 	}
-	if fail := rs.holders.admit(ctx, t, dest.holders); fail != nil {
-		return destination{}, fail
-	}
-	if dest, fail = rs.waits.serving(ctx, dest); fail != nil {
-		return dest, fail
-	}
-	if dest.agentAuth, fail = rs.agentAuthFor(ctx, dest, h.client); fail != nil || dest.agentAuth.signer == "" {
-		return dest, fail
-	}
-	dest.holders.access = dest.agentAuth.signer
-	return dest, rs.holders.admit(ctx, t, dest.holders)
+	return dest, nil
+}
+
+// hasWrongToken reports whether the request needs the sandbox's access token, and has another.
+func (d *destination) hasWrongToken() bool {
+	return d.credentials.token != "" && !d.credentials.valid && types.IsPrivilegedPort(d.port)
 }
 
 func tooManySignatures(port uint16) *failure {

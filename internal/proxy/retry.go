@@ -44,7 +44,7 @@ func (f *forwarder) retry(ctx context.Context, dest destination, u failedAttempt
 		return dest, false, overdue(dest.target, types.StatePausing, u.err)
 	case !known && refused && ctx.Err() == nil:
 		return dest, true, nil // the node knew before the router, or the transition was canceled
-	case !known, !awaited(route) && route.State != types.StateRunning, !unsent && pausedManually(route) && time.Since(dest.arrived) >= f.maxResumeAge:
+	case !known, !unsent && (!awaited(route) && route.State != types.StateRunning || pausedManually(route) && time.Since(dest.arrived) >= f.maxResumeAge):
 		return dest, false, nil
 	}
 	next := dest

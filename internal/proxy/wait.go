@@ -15,7 +15,8 @@ import (
 type waits struct {
 	router router
 	guests *guests
-	// signatures may be nil.
+	// sync and signatures may be nil.
+	sync       func(context.Context)
 	signatures signatures
 	timeout    time.Duration
 	metrics    *metrics
@@ -28,6 +29,19 @@ var errWaited = errors.New("timed out waiting for the sandbox to run")
 // serving waits until the sandbox runs and returns dest with the current route. It resumes a paused sandbox that has auto-resume enabled.
 // dest.until limits the request's total wait.
 func (w *waits) serving(ctx context.Context, dest destination) (destination, *failure) {
+	if w.sync != nil && (dest.route.State != types.StateRunning || dest.route.Frozen()) {
+		w.sync(ctx) // the client may just have resumed it
+		route, err := w.router.Route(ctx, dest.id)
+		if err != nil {
+			return dest, unrouted(ctx, dest.target, err)
+		}
+		dest.route = route
+	}
+	return w.await(ctx, dest)
+}
+
+// await is serving for a route that is at least as new as the request.
+func (w *waits) await(ctx context.Context, dest destination) (destination, *failure) {
 	if dest.isFollowUp() {
 		return dest, notFollowing(dest.target, dest.route)
 	}

@@ -139,3 +139,35 @@ func TestProxiesJoin(t *testing.T) {
 		t.Errorf("%d bytes for each route of a proxy, want fewer than 100", sent/proxies/boxes)
 	}
 }
+
+// The server coalesces route changes, so a resume usually returns before the proxy has it.
+func TestSyncedProxySeesEveryResume(t *testing.T) {
+	c := servertest.NewCluster(t, nil)
+	_, h := proxyv1connect.NewRouteServiceHandler(c.Routing.RouteService(servertest.ProxyCaller, c.Sandboxes.Wake))
+	srv := httptest.NewServer(h)
+	defer srv.Close()
+	table, err := routetable.New(routetable.Config{Server: proxyv1connect.NewRouteServiceClient(srv.Client(), srv.URL)})
+	if err != nil {
+		t.Fatal(err)
+	}
+	ctx, cancel := context.WithCancel(t.Context())
+	var running sync.WaitGroup
+	defer running.Wait()
+	defer cancel()
+	running.Go(func() { _ = table.Run(ctx, &idle{}) })
+
+	id := servertest.MustCreate(t, c, sandboxes.CreateRequest{Timeout: time.Hour}).ID
+	expect := func(want types.SandboxState, err error) {
+		t.Helper()
+		table.Sync(ctx)
+		if route, routeErr := table.Route(ctx, id); err != nil || routeErr != nil || route.State != want {
+			t.Fatalf("the route is %s, want %s: %v, %v", route.State, want, err, routeErr)
+		}
+	}
+	for range 20 {
+		_, err := c.Sandboxes.Pause(ctx, id, types.CheckpointMemory)
+		expect(types.StatePaused, err)
+		_, _, err = c.Sandboxes.Connect(ctx, id, sandboxes.ConnectRequest{Timeout: time.Hour})
+		expect(types.StateRunning, err)
+	}
+}

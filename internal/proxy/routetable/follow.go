@@ -135,6 +135,8 @@ func (t *Table) apply(ctx context.Context, msg *proxyv1.WatchResponse, w *snapsh
 		t.log.LogAttrs(ctx, slog.LevelInfo, "routing table synced", slog.Int("sandboxes", len(t.routes)), slog.Bool("whole", w != nil))
 	}
 	t.name, t.version, t.synced, t.staleSince = msg.GetTable(), msg.GetVersion(), true, time.Time{}
+	close(t.advanced)
+	t.advanced = make(chan struct{})
 	return changed, down
 }
 

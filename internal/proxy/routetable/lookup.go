@@ -85,7 +85,8 @@ func callWithRetry[T any](ctx context.Context, t *Table, call func() (T, error))
 	for failures := 0; ; failures++ {
 		pause := retry.Backoff{Min: minPause, Max: reconnectWindow}.After(failures)
 		resp, err := call()
-		if err == nil || connect.IsWireError(err) || t.staleFor()+pause > reconnectWindow || !retry.Wait(ctx, pause) {
+		answered := err == nil || connect.IsWireError(err) || connect.CodeOf(err) == connect.CodeUnimplemented // a plain 404 is no wire error
+		if answered || t.staleFor()+pause > reconnectWindow || !retry.Wait(ctx, pause) {
 			return resp, err
 		}
 	}

@@ -15,12 +15,14 @@ import (
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
+	"github.com/cloister-dev/cloister/internal/lib/flight"
 	proxyv1 "github.com/cloister-dev/cloister/internal/rpc/gen/proxy/v1"
 )
 
 // server is the subset of the generated proxy.v1 client that the table uses.
 type server interface {
 	Watch(ctx context.Context, req *proxyv1.WatchRequest) (*connect.ServerStreamForClient[proxyv1.WatchResponse], error)
+	Position(ctx context.Context, req *proxyv1.PositionRequest) (*proxyv1.PositionResponse, error)
 	Lookup(ctx context.Context, req *proxyv1.LookupRequest) (*proxyv1.LookupResponse, error)
 	Wake(ctx context.Context, req *proxyv1.WakeRequest) (*proxyv1.WakeResponse, error)
 	Sign(ctx context.Context, req *proxyv1.SignRequest) (*proxyv1.SignResponse, error)
@@ -50,7 +52,7 @@ type Config struct {
 	Registerer prometheus.Registerer
 	// LookupsPerSecond limits the server queries for unknown IDs, which any client can invent; 0 means 100.
 	LookupsPerSecond int
-	// CallTimeout is the timeout of each Lookup, Sign, ListHolders and Report; 0 means 5 s.
+	// CallTimeout is the timeout of each Sync, Lookup, Sign, ListHolders and Report; 0 means 5 s.
 	CallTimeout time.Duration
 	// ReportEvery is the interval between activity reports; 0 means 2 s. The server may request a shorter one.
 	ReportEvery time.Duration
@@ -95,6 +97,8 @@ type Table struct {
 	lookups *rate.Limiter
 	// holders is nil until a server has sent the list.
 	holders atomic.Pointer[holderList]
+	// syncs has the one catchUp in flight.
+	syncs flight.Group[struct{}, time.Time]
 
 	mu     sync.RWMutex
 	routes map[types.SandboxID]types.Route
@@ -107,6 +111,8 @@ type Table struct {
 	name    string
 	version int64
 	synced  bool
+	// advanced is closed and replaced whenever they are set.
+	advanced chan struct{}
 	// staleSince is when the table lost contact with the servers; zero while it is in sync.
 	staleSince time.Time
 	waiting    map[types.SandboxID]*waiters
@@ -127,8 +133,8 @@ func New(cfg Config) (*Table, error) {
 		lookups: rate.NewLimiter(rate.Limit(cfg.LookupsPerSecond), cfg.LookupsPerSecond),
 		routes:  make(map[types.SandboxID]types.Route), nodes: make(map[types.NodeID]types.NodeRoute),
 		retained: make(map[types.SandboxID]struct{}), unconfirmed: make(map[types.SandboxID]struct{}),
-		staleSince: time.Now(),
-		waiting:    make(map[types.SandboxID]*waiters), pending: make(map[types.SandboxID]*pendingLookup),
+		staleSince: time.Now(), advanced: make(chan struct{}),
+		waiting: make(map[types.SandboxID]*waiters), pending: make(map[types.SandboxID]*pendingLookup),
 		leaving: make(chan chan<- error), prompt: make(chan struct{}, 1),
 	}
 	var err error

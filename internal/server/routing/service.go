@@ -54,6 +54,15 @@ func (s *routeService) Watch(ctx context.Context, req *proxyv1.WatchRequest, str
 	return fmt.Errorf("send routes to proxy %s: %w", id, s.router.watchRoutes(ctx, req, stream.Send))
 }
 
+// Position returns the newest version of the routing table.
+func (s *routeService) Position(ctx context.Context, _ *proxyv1.PositionRequest) (*proxyv1.PositionResponse, error) {
+	if _, err := s.proxy(ctx); err != nil {
+		return nil, err
+	}
+	routes := s.router.cluster.Routes
+	return &proxyv1.PositionResponse{Table: routes.Table, Version: routes.Now()}, nil
+}
+
 // Lookup returns the route of one sandbox.
 func (s *routeService) Lookup(ctx context.Context, req *proxyv1.LookupRequest) (*proxyv1.LookupResponse, error) {
 	if _, err := s.proxy(ctx); err != nil {

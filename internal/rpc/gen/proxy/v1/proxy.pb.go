@@ -405,6 +405,95 @@ func (x *Node) GetUnheard() bool {
 	return false
 }
 
+type PositionRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PositionRequest) Reset() {
+	*x = PositionRequest{}
+	mi := &file_proxy_v1_proxy_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PositionRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PositionRequest) ProtoMessage() {}
+
+func (x *PositionRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_proxy_v1_proxy_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PositionRequest.ProtoReflect.Descriptor instead.
+func (*PositionRequest) Descriptor() ([]byte, []int) {
+	return file_proxy_v1_proxy_proto_rawDescGZIP(), []int{4}
+}
+
+type PositionResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// As in WatchResponse.
+	Table         string `protobuf:"bytes,1,opt,name=table,proto3" json:"table,omitempty"`
+	Version       int64  `protobuf:"varint,2,opt,name=version,proto3" json:"version,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PositionResponse) Reset() {
+	*x = PositionResponse{}
+	mi := &file_proxy_v1_proxy_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PositionResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PositionResponse) ProtoMessage() {}
+
+func (x *PositionResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_proxy_v1_proxy_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PositionResponse.ProtoReflect.Descriptor instead.
+func (*PositionResponse) Descriptor() ([]byte, []int) {
+	return file_proxy_v1_proxy_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *PositionResponse) GetTable() string {
+	if x != nil {
+		return x.Table
+	}
+	return ""
+}
+
+func (x *PositionResponse) GetVersion() int64 {
+	if x != nil {
+		return x.Version
+	}
+	return 0
+}
+
 type LookupRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Id    string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
@@ -418,7 +507,7 @@ type LookupRequest struct {
 
 func (x *LookupRequest) Reset() {
 	*x = LookupRequest{}
-	mi := &file_proxy_v1_proxy_proto_msgTypes[4]
+	mi := &file_proxy_v1_proxy_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -430,7 +519,7 @@ func (x *LookupRequest) String() string {
 func (*LookupRequest) ProtoMessage() {}
 
 func (x *LookupRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_proxy_v1_proxy_proto_msgTypes[4]
+	mi := &file_proxy_v1_proxy_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -443,7 +532,7 @@ func (x *LookupRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LookupRequest.ProtoReflect.Descriptor instead.
 func (*LookupRequest) Descriptor() ([]byte, []int) {
-	return file_proxy_v1_proxy_proto_rawDescGZIP(), []int{4}
+	return file_proxy_v1_proxy_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *LookupRequest) GetId() string {
@@ -477,7 +566,7 @@ type LookupResponse struct {
 
 func (x *LookupResponse) Reset() {
 	*x = LookupResponse{}
-	mi := &file_proxy_v1_proxy_proto_msgTypes[5]
+	mi := &file_proxy_v1_proxy_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -489,7 +578,7 @@ func (x *LookupResponse) String() string {
 func (*LookupResponse) ProtoMessage() {}
 
 func (x *LookupResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_proxy_v1_proxy_proto_msgTypes[5]
+	mi := &file_proxy_v1_proxy_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -502,7 +591,7 @@ func (x *LookupResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LookupResponse.ProtoReflect.Descriptor instead.
 func (*LookupResponse) Descriptor() ([]byte, []int) {
-	return file_proxy_v1_proxy_proto_rawDescGZIP(), []int{5}
+	return file_proxy_v1_proxy_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *LookupResponse) GetRoute() *Route {
@@ -532,7 +621,7 @@ type WakeRequest struct {
 
 func (x *WakeRequest) Reset() {
 	*x = WakeRequest{}
-	mi := &file_proxy_v1_proxy_proto_msgTypes[6]
+	mi := &file_proxy_v1_proxy_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -544,7 +633,7 @@ func (x *WakeRequest) String() string {
 func (*WakeRequest) ProtoMessage() {}
 
 func (x *WakeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_proxy_v1_proxy_proto_msgTypes[6]
+	mi := &file_proxy_v1_proxy_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -557,7 +646,7 @@ func (x *WakeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WakeRequest.ProtoReflect.Descriptor instead.
 func (*WakeRequest) Descriptor() ([]byte, []int) {
-	return file_proxy_v1_proxy_proto_rawDescGZIP(), []int{6}
+	return file_proxy_v1_proxy_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *WakeRequest) GetId() string {
@@ -590,7 +679,7 @@ type WakeResponse struct {
 
 func (x *WakeResponse) Reset() {
 	*x = WakeResponse{}
-	mi := &file_proxy_v1_proxy_proto_msgTypes[7]
+	mi := &file_proxy_v1_proxy_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -602,7 +691,7 @@ func (x *WakeResponse) String() string {
 func (*WakeResponse) ProtoMessage() {}
 
 func (x *WakeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_proxy_v1_proxy_proto_msgTypes[7]
+	mi := &file_proxy_v1_proxy_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -615,7 +704,7 @@ func (x *WakeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WakeResponse.ProtoReflect.Descriptor instead.
 func (*WakeResponse) Descriptor() ([]byte, []int) {
-	return file_proxy_v1_proxy_proto_rawDescGZIP(), []int{7}
+	return file_proxy_v1_proxy_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *WakeResponse) GetRoute() *Route {
@@ -640,7 +729,7 @@ type SignRequest struct {
 
 func (x *SignRequest) Reset() {
 	*x = SignRequest{}
-	mi := &file_proxy_v1_proxy_proto_msgTypes[8]
+	mi := &file_proxy_v1_proxy_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -652,7 +741,7 @@ func (x *SignRequest) String() string {
 func (*SignRequest) ProtoMessage() {}
 
 func (x *SignRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_proxy_v1_proxy_proto_msgTypes[8]
+	mi := &file_proxy_v1_proxy_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -665,7 +754,7 @@ func (x *SignRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SignRequest.ProtoReflect.Descriptor instead.
 func (*SignRequest) Descriptor() ([]byte, []int) {
-	return file_proxy_v1_proxy_proto_rawDescGZIP(), []int{8}
+	return file_proxy_v1_proxy_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *SignRequest) GetPath() string {
@@ -721,7 +810,7 @@ type SignResponse struct {
 
 func (x *SignResponse) Reset() {
 	*x = SignResponse{}
-	mi := &file_proxy_v1_proxy_proto_msgTypes[9]
+	mi := &file_proxy_v1_proxy_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -733,7 +822,7 @@ func (x *SignResponse) String() string {
 func (*SignResponse) ProtoMessage() {}
 
 func (x *SignResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_proxy_v1_proxy_proto_msgTypes[9]
+	mi := &file_proxy_v1_proxy_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -746,7 +835,7 @@ func (x *SignResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SignResponse.ProtoReflect.Descriptor instead.
 func (*SignResponse) Descriptor() ([]byte, []int) {
-	return file_proxy_v1_proxy_proto_rawDescGZIP(), []int{9}
+	return file_proxy_v1_proxy_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *SignResponse) GetId() string {
@@ -772,7 +861,7 @@ type CheckHoldersRequest struct {
 
 func (x *CheckHoldersRequest) Reset() {
 	*x = CheckHoldersRequest{}
-	mi := &file_proxy_v1_proxy_proto_msgTypes[10]
+	mi := &file_proxy_v1_proxy_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -784,7 +873,7 @@ func (x *CheckHoldersRequest) String() string {
 func (*CheckHoldersRequest) ProtoMessage() {}
 
 func (x *CheckHoldersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_proxy_v1_proxy_proto_msgTypes[10]
+	mi := &file_proxy_v1_proxy_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -797,7 +886,7 @@ func (x *CheckHoldersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckHoldersRequest.ProtoReflect.Descriptor instead.
 func (*CheckHoldersRequest) Descriptor() ([]byte, []int) {
-	return file_proxy_v1_proxy_proto_rawDescGZIP(), []int{10}
+	return file_proxy_v1_proxy_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *CheckHoldersRequest) GetHolders() []string {
@@ -816,7 +905,7 @@ type CheckHoldersResponse struct {
 
 func (x *CheckHoldersResponse) Reset() {
 	*x = CheckHoldersResponse{}
-	mi := &file_proxy_v1_proxy_proto_msgTypes[11]
+	mi := &file_proxy_v1_proxy_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -828,7 +917,7 @@ func (x *CheckHoldersResponse) String() string {
 func (*CheckHoldersResponse) ProtoMessage() {}
 
 func (x *CheckHoldersResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_proxy_v1_proxy_proto_msgTypes[11]
+	mi := &file_proxy_v1_proxy_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -841,7 +930,7 @@ func (x *CheckHoldersResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckHoldersResponse.ProtoReflect.Descriptor instead.
 func (*CheckHoldersResponse) Descriptor() ([]byte, []int) {
-	return file_proxy_v1_proxy_proto_rawDescGZIP(), []int{11}
+	return file_proxy_v1_proxy_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *CheckHoldersResponse) GetRevoked() []string {
@@ -861,7 +950,7 @@ type ListHoldersRequest struct {
 
 func (x *ListHoldersRequest) Reset() {
 	*x = ListHoldersRequest{}
-	mi := &file_proxy_v1_proxy_proto_msgTypes[12]
+	mi := &file_proxy_v1_proxy_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -873,7 +962,7 @@ func (x *ListHoldersRequest) String() string {
 func (*ListHoldersRequest) ProtoMessage() {}
 
 func (x *ListHoldersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_proxy_v1_proxy_proto_msgTypes[12]
+	mi := &file_proxy_v1_proxy_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -886,7 +975,7 @@ func (x *ListHoldersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListHoldersRequest.ProtoReflect.Descriptor instead.
 func (*ListHoldersRequest) Descriptor() ([]byte, []int) {
-	return file_proxy_v1_proxy_proto_rawDescGZIP(), []int{12}
+	return file_proxy_v1_proxy_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *ListHoldersRequest) GetDigest() []byte {
@@ -907,7 +996,7 @@ type ListHoldersResponse struct {
 
 func (x *ListHoldersResponse) Reset() {
 	*x = ListHoldersResponse{}
-	mi := &file_proxy_v1_proxy_proto_msgTypes[13]
+	mi := &file_proxy_v1_proxy_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -919,7 +1008,7 @@ func (x *ListHoldersResponse) String() string {
 func (*ListHoldersResponse) ProtoMessage() {}
 
 func (x *ListHoldersResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_proxy_v1_proxy_proto_msgTypes[13]
+	mi := &file_proxy_v1_proxy_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -932,7 +1021,7 @@ func (x *ListHoldersResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListHoldersResponse.ProtoReflect.Descriptor instead.
 func (*ListHoldersResponse) Descriptor() ([]byte, []int) {
-	return file_proxy_v1_proxy_proto_rawDescGZIP(), []int{13}
+	return file_proxy_v1_proxy_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *ListHoldersResponse) GetDigest() []byte {
@@ -964,7 +1053,7 @@ type KeyHolders struct {
 
 func (x *KeyHolders) Reset() {
 	*x = KeyHolders{}
-	mi := &file_proxy_v1_proxy_proto_msgTypes[14]
+	mi := &file_proxy_v1_proxy_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -976,7 +1065,7 @@ func (x *KeyHolders) String() string {
 func (*KeyHolders) ProtoMessage() {}
 
 func (x *KeyHolders) ProtoReflect() protoreflect.Message {
-	mi := &file_proxy_v1_proxy_proto_msgTypes[14]
+	mi := &file_proxy_v1_proxy_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -989,7 +1078,7 @@ func (x *KeyHolders) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeyHolders.ProtoReflect.Descriptor instead.
 func (*KeyHolders) Descriptor() ([]byte, []int) {
-	return file_proxy_v1_proxy_proto_rawDescGZIP(), []int{14}
+	return file_proxy_v1_proxy_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *KeyHolders) GetKeyId() string {
@@ -1033,7 +1122,7 @@ type Activity struct {
 
 func (x *Activity) Reset() {
 	*x = Activity{}
-	mi := &file_proxy_v1_proxy_proto_msgTypes[15]
+	mi := &file_proxy_v1_proxy_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1045,7 +1134,7 @@ func (x *Activity) String() string {
 func (*Activity) ProtoMessage() {}
 
 func (x *Activity) ProtoReflect() protoreflect.Message {
-	mi := &file_proxy_v1_proxy_proto_msgTypes[15]
+	mi := &file_proxy_v1_proxy_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1058,7 +1147,7 @@ func (x *Activity) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Activity.ProtoReflect.Descriptor instead.
 func (*Activity) Descriptor() ([]byte, []int) {
-	return file_proxy_v1_proxy_proto_rawDescGZIP(), []int{15}
+	return file_proxy_v1_proxy_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *Activity) GetId() string {
@@ -1103,7 +1192,7 @@ type ReportRequest struct {
 
 func (x *ReportRequest) Reset() {
 	*x = ReportRequest{}
-	mi := &file_proxy_v1_proxy_proto_msgTypes[16]
+	mi := &file_proxy_v1_proxy_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1115,7 +1204,7 @@ func (x *ReportRequest) String() string {
 func (*ReportRequest) ProtoMessage() {}
 
 func (x *ReportRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_proxy_v1_proxy_proto_msgTypes[16]
+	mi := &file_proxy_v1_proxy_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1128,7 +1217,7 @@ func (x *ReportRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportRequest.ProtoReflect.Descriptor instead.
 func (*ReportRequest) Descriptor() ([]byte, []int) {
-	return file_proxy_v1_proxy_proto_rawDescGZIP(), []int{16}
+	return file_proxy_v1_proxy_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *ReportRequest) GetSequence() int64 {
@@ -1201,7 +1290,7 @@ type Proxy struct {
 
 func (x *Proxy) Reset() {
 	*x = Proxy{}
-	mi := &file_proxy_v1_proxy_proto_msgTypes[17]
+	mi := &file_proxy_v1_proxy_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1213,7 +1302,7 @@ func (x *Proxy) String() string {
 func (*Proxy) ProtoMessage() {}
 
 func (x *Proxy) ProtoReflect() protoreflect.Message {
-	mi := &file_proxy_v1_proxy_proto_msgTypes[17]
+	mi := &file_proxy_v1_proxy_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1226,7 +1315,7 @@ func (x *Proxy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Proxy.ProtoReflect.Descriptor instead.
 func (*Proxy) Descriptor() ([]byte, []int) {
-	return file_proxy_v1_proxy_proto_rawDescGZIP(), []int{17}
+	return file_proxy_v1_proxy_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *Proxy) GetVersion() string {
@@ -1296,7 +1385,7 @@ type ReportResponse struct {
 
 func (x *ReportResponse) Reset() {
 	*x = ReportResponse{}
-	mi := &file_proxy_v1_proxy_proto_msgTypes[18]
+	mi := &file_proxy_v1_proxy_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1308,7 +1397,7 @@ func (x *ReportResponse) String() string {
 func (*ReportResponse) ProtoMessage() {}
 
 func (x *ReportResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_proxy_v1_proxy_proto_msgTypes[18]
+	mi := &file_proxy_v1_proxy_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1321,7 +1410,7 @@ func (x *ReportResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportResponse.ProtoReflect.Descriptor instead.
 func (*ReportResponse) Descriptor() ([]byte, []int) {
-	return file_proxy_v1_proxy_proto_rawDescGZIP(), []int{18}
+	return file_proxy_v1_proxy_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *ReportResponse) GetAcknowledgedSequence() int64 {
@@ -1380,7 +1469,11 @@ const file_proxy_v1_proxy_proto_rawDesc = "" +
 	"\aaddress\x18\x02 \x01(\tR\aaddress\x12\x12\n" +
 	"\x04down\x18\x03 \x01(\bR\x04down\x12\x12\n" +
 	"\x04gone\x18\x04 \x01(\bR\x04gone\x12\x18\n" +
-	"\aunheard\x18\x05 \x01(\bR\aunheard\"M\n" +
+	"\aunheard\x18\x05 \x01(\bR\aunheard\"\x11\n" +
+	"\x0fPositionRequest\"B\n" +
+	"\x10PositionResponse\x12\x14\n" +
+	"\x05table\x18\x01 \x01(\tR\x05table\x12\x18\n" +
+	"\aversion\x18\x02 \x01(\x03R\aversion\"M\n" +
 	"\rLookupRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x14\n" +
 	"\x05ports\x18\x02 \x01(\bR\x05ports\x12\x16\n" +
@@ -1448,9 +1541,10 @@ const file_proxy_v1_proxy_proto_rawDesc = "" +
 	"\x06rights\x18\b \x01(\x05R\x06rights\"x\n" +
 	"\x0eReportResponse\x123\n" +
 	"\x15acknowledged_sequence\x18\x01 \x01(\x03R\x14acknowledgedSequence\x121\n" +
-	"\x06within\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\x06within2\xcd\x03\n" +
+	"\x06within\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\x06within2\x90\x04\n" +
 	"\fRouteService\x12:\n" +
-	"\x05Watch\x12\x16.proxy.v1.WatchRequest\x1a\x17.proxy.v1.WatchResponse0\x01\x12;\n" +
+	"\x05Watch\x12\x16.proxy.v1.WatchRequest\x1a\x17.proxy.v1.WatchResponse0\x01\x12A\n" +
+	"\bPosition\x12\x19.proxy.v1.PositionRequest\x1a\x1a.proxy.v1.PositionResponse\x12;\n" +
 	"\x06Lookup\x12\x17.proxy.v1.LookupRequest\x1a\x18.proxy.v1.LookupResponse\x125\n" +
 	"\x04Wake\x12\x15.proxy.v1.WakeRequest\x1a\x16.proxy.v1.WakeResponse\x125\n" +
 	"\x04Sign\x12\x15.proxy.v1.SignRequest\x1a\x16.proxy.v1.SignResponse\x12M\n" +
@@ -1470,64 +1564,68 @@ func file_proxy_v1_proxy_proto_rawDescGZIP() []byte {
 	return file_proxy_v1_proxy_proto_rawDescData
 }
 
-var file_proxy_v1_proxy_proto_msgTypes = make([]protoimpl.MessageInfo, 19)
+var file_proxy_v1_proxy_proto_msgTypes = make([]protoimpl.MessageInfo, 21)
 var file_proxy_v1_proxy_proto_goTypes = []any{
 	(*WatchRequest)(nil),          // 0: proxy.v1.WatchRequest
 	(*WatchResponse)(nil),         // 1: proxy.v1.WatchResponse
 	(*Route)(nil),                 // 2: proxy.v1.Route
 	(*Node)(nil),                  // 3: proxy.v1.Node
-	(*LookupRequest)(nil),         // 4: proxy.v1.LookupRequest
-	(*LookupResponse)(nil),        // 5: proxy.v1.LookupResponse
-	(*WakeRequest)(nil),           // 6: proxy.v1.WakeRequest
-	(*WakeResponse)(nil),          // 7: proxy.v1.WakeResponse
-	(*SignRequest)(nil),           // 8: proxy.v1.SignRequest
-	(*SignResponse)(nil),          // 9: proxy.v1.SignResponse
-	(*CheckHoldersRequest)(nil),   // 10: proxy.v1.CheckHoldersRequest
-	(*CheckHoldersResponse)(nil),  // 11: proxy.v1.CheckHoldersResponse
-	(*ListHoldersRequest)(nil),    // 12: proxy.v1.ListHoldersRequest
-	(*ListHoldersResponse)(nil),   // 13: proxy.v1.ListHoldersResponse
-	(*KeyHolders)(nil),            // 14: proxy.v1.KeyHolders
-	(*Activity)(nil),              // 15: proxy.v1.Activity
-	(*ReportRequest)(nil),         // 16: proxy.v1.ReportRequest
-	(*Proxy)(nil),                 // 17: proxy.v1.Proxy
-	(*ReportResponse)(nil),        // 18: proxy.v1.ReportResponse
-	(v1.State)(0),                 // 19: agent.v1.State
-	(*v1.Ports)(nil),              // 20: agent.v1.Ports
-	(*timestamppb.Timestamp)(nil), // 21: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),   // 22: google.protobuf.Duration
+	(*PositionRequest)(nil),       // 4: proxy.v1.PositionRequest
+	(*PositionResponse)(nil),      // 5: proxy.v1.PositionResponse
+	(*LookupRequest)(nil),         // 6: proxy.v1.LookupRequest
+	(*LookupResponse)(nil),        // 7: proxy.v1.LookupResponse
+	(*WakeRequest)(nil),           // 8: proxy.v1.WakeRequest
+	(*WakeResponse)(nil),          // 9: proxy.v1.WakeResponse
+	(*SignRequest)(nil),           // 10: proxy.v1.SignRequest
+	(*SignResponse)(nil),          // 11: proxy.v1.SignResponse
+	(*CheckHoldersRequest)(nil),   // 12: proxy.v1.CheckHoldersRequest
+	(*CheckHoldersResponse)(nil),  // 13: proxy.v1.CheckHoldersResponse
+	(*ListHoldersRequest)(nil),    // 14: proxy.v1.ListHoldersRequest
+	(*ListHoldersResponse)(nil),   // 15: proxy.v1.ListHoldersResponse
+	(*KeyHolders)(nil),            // 16: proxy.v1.KeyHolders
+	(*Activity)(nil),              // 17: proxy.v1.Activity
+	(*ReportRequest)(nil),         // 18: proxy.v1.ReportRequest
+	(*Proxy)(nil),                 // 19: proxy.v1.Proxy
+	(*ReportResponse)(nil),        // 20: proxy.v1.ReportResponse
+	(v1.State)(0),                 // 21: agent.v1.State
+	(*v1.Ports)(nil),              // 22: agent.v1.Ports
+	(*timestamppb.Timestamp)(nil), // 23: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),   // 24: google.protobuf.Duration
 }
 var file_proxy_v1_proxy_proto_depIdxs = []int32{
 	2,  // 0: proxy.v1.WatchResponse.routes:type_name -> proxy.v1.Route
 	3,  // 1: proxy.v1.WatchResponse.nodes:type_name -> proxy.v1.Node
-	19, // 2: proxy.v1.Route.state:type_name -> agent.v1.State
-	20, // 3: proxy.v1.Route.ports:type_name -> agent.v1.Ports
+	21, // 2: proxy.v1.Route.state:type_name -> agent.v1.State
+	22, // 3: proxy.v1.Route.ports:type_name -> agent.v1.Ports
 	2,  // 4: proxy.v1.LookupResponse.route:type_name -> proxy.v1.Route
 	3,  // 5: proxy.v1.LookupResponse.node:type_name -> proxy.v1.Node
 	2,  // 6: proxy.v1.WakeResponse.route:type_name -> proxy.v1.Route
-	14, // 7: proxy.v1.ListHoldersResponse.keys:type_name -> proxy.v1.KeyHolders
-	21, // 8: proxy.v1.KeyHolders.expires_at:type_name -> google.protobuf.Timestamp
-	21, // 9: proxy.v1.Activity.last:type_name -> google.protobuf.Timestamp
-	15, // 10: proxy.v1.ReportRequest.activities:type_name -> proxy.v1.Activity
-	17, // 11: proxy.v1.ReportRequest.proxy:type_name -> proxy.v1.Proxy
-	21, // 12: proxy.v1.ReportRequest.time:type_name -> google.protobuf.Timestamp
-	21, // 13: proxy.v1.Proxy.started_at:type_name -> google.protobuf.Timestamp
-	22, // 14: proxy.v1.ReportResponse.within:type_name -> google.protobuf.Duration
+	16, // 7: proxy.v1.ListHoldersResponse.keys:type_name -> proxy.v1.KeyHolders
+	23, // 8: proxy.v1.KeyHolders.expires_at:type_name -> google.protobuf.Timestamp
+	23, // 9: proxy.v1.Activity.last:type_name -> google.protobuf.Timestamp
+	17, // 10: proxy.v1.ReportRequest.activities:type_name -> proxy.v1.Activity
+	19, // 11: proxy.v1.ReportRequest.proxy:type_name -> proxy.v1.Proxy
+	23, // 12: proxy.v1.ReportRequest.time:type_name -> google.protobuf.Timestamp
+	23, // 13: proxy.v1.Proxy.started_at:type_name -> google.protobuf.Timestamp
+	24, // 14: proxy.v1.ReportResponse.within:type_name -> google.protobuf.Duration
 	0,  // 15: proxy.v1.RouteService.Watch:input_type -> proxy.v1.WatchRequest
-	4,  // 16: proxy.v1.RouteService.Lookup:input_type -> proxy.v1.LookupRequest
-	6,  // 17: proxy.v1.RouteService.Wake:input_type -> proxy.v1.WakeRequest
-	8,  // 18: proxy.v1.RouteService.Sign:input_type -> proxy.v1.SignRequest
-	10, // 19: proxy.v1.RouteService.CheckHolders:input_type -> proxy.v1.CheckHoldersRequest
-	12, // 20: proxy.v1.RouteService.ListHolders:input_type -> proxy.v1.ListHoldersRequest
-	16, // 21: proxy.v1.RouteService.Report:input_type -> proxy.v1.ReportRequest
-	1,  // 22: proxy.v1.RouteService.Watch:output_type -> proxy.v1.WatchResponse
-	5,  // 23: proxy.v1.RouteService.Lookup:output_type -> proxy.v1.LookupResponse
-	7,  // 24: proxy.v1.RouteService.Wake:output_type -> proxy.v1.WakeResponse
-	9,  // 25: proxy.v1.RouteService.Sign:output_type -> proxy.v1.SignResponse
-	11, // 26: proxy.v1.RouteService.CheckHolders:output_type -> proxy.v1.CheckHoldersResponse
-	13, // 27: proxy.v1.RouteService.ListHolders:output_type -> proxy.v1.ListHoldersResponse
-	18, // 28: proxy.v1.RouteService.Report:output_type -> proxy.v1.ReportResponse
-	22, // [22:29] is the sub-list for method output_type
-	15, // [15:22] is the sub-list for method input_type
+	4,  // 16: proxy.v1.RouteService.Position:input_type -> proxy.v1.PositionRequest
+	6,  // 17: proxy.v1.RouteService.Lookup:input_type -> proxy.v1.LookupRequest
+	8,  // 18: proxy.v1.RouteService.Wake:input_type -> proxy.v1.WakeRequest
+	10, // 19: proxy.v1.RouteService.Sign:input_type -> proxy.v1.SignRequest
+	12, // 20: proxy.v1.RouteService.CheckHolders:input_type -> proxy.v1.CheckHoldersRequest
+	14, // 21: proxy.v1.RouteService.ListHolders:input_type -> proxy.v1.ListHoldersRequest
+	18, // 22: proxy.v1.RouteService.Report:input_type -> proxy.v1.ReportRequest
+	1,  // 23: proxy.v1.RouteService.Watch:output_type -> proxy.v1.WatchResponse
+	5,  // 24: proxy.v1.RouteService.Position:output_type -> proxy.v1.PositionResponse
+	7,  // 25: proxy.v1.RouteService.Lookup:output_type -> proxy.v1.LookupResponse
+	9,  // 26: proxy.v1.RouteService.Wake:output_type -> proxy.v1.WakeResponse
+	11, // 27: proxy.v1.RouteService.Sign:output_type -> proxy.v1.SignResponse
+	13, // 28: proxy.v1.RouteService.CheckHolders:output_type -> proxy.v1.CheckHoldersResponse
+	15, // 29: proxy.v1.RouteService.ListHolders:output_type -> proxy.v1.ListHoldersResponse
+	20, // 30: proxy.v1.RouteService.Report:output_type -> proxy.v1.ReportResponse
+	23, // [23:31] is the sub-list for method output_type
+	15, // [15:23] is the sub-list for method input_type
 	15, // [15:15] is the sub-list for extension type_name
 	15, // [15:15] is the sub-list for extension extendee
 	0,  // [0:15] is the sub-list for field type_name
@@ -1544,7 +1642,7 @@ func file_proxy_v1_proxy_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_proxy_v1_proxy_proto_rawDesc), len(file_proxy_v1_proxy_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   19,
+			NumMessages:   21,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -36,6 +36,8 @@ const (
 const (
 	// RouteServiceWatchProcedure is the fully-qualified name of the RouteService's Watch RPC.
 	RouteServiceWatchProcedure = "/proxy.v1.RouteService/Watch"
+	// RouteServicePositionProcedure is the fully-qualified name of the RouteService's Position RPC.
+	RouteServicePositionProcedure = "/proxy.v1.RouteService/Position"
 	// RouteServiceLookupProcedure is the fully-qualified name of the RouteService's Lookup RPC.
 	RouteServiceLookupProcedure = "/proxy.v1.RouteService/Lookup"
 	// RouteServiceWakeProcedure is the fully-qualified name of the RouteService's Wake RPC.
@@ -57,6 +59,8 @@ type RouteServiceClient interface {
 	// Watch streams the routing table and then its changes, until the caller disconnects. It starts with a snapshot, or with a delta if
 	// the server still has every change since the caller's version.
 	Watch(context.Context, *v1.WatchRequest) (*connect.ServerStreamForClient[v1.WatchResponse], error)
+	// Position returns the version of the routing table that has all changes so far. Servers before 0.6 lack it.
+	Position(context.Context, *v1.PositionRequest) (*v1.PositionResponse, error)
 	// Lookup finds one sandbox that the caller's table lacks. NOT_FOUND is final: no such sandbox.
 	Lookup(context.Context, *v1.LookupRequest) (*v1.LookupResponse, error)
 	// Wake resumes a paused sandbox that has auto-resume enabled, and returns once it runs. Concurrent calls share one resume.
@@ -87,6 +91,12 @@ func NewRouteServiceClient(httpClient connect.HTTPClient, baseURL string, opts .
 			httpClient,
 			baseURL+RouteServiceWatchProcedure,
 			connect.WithSchema(routeServiceMethods.ByName("Watch")),
+			connect.WithClientOptions(opts...),
+		),
+		position: connect.NewClient[v1.PositionRequest, v1.PositionResponse](
+			httpClient,
+			baseURL+RouteServicePositionProcedure,
+			connect.WithSchema(routeServiceMethods.ByName("Position")),
 			connect.WithClientOptions(opts...),
 		),
 		lookup: connect.NewClient[v1.LookupRequest, v1.LookupResponse](
@@ -131,6 +141,7 @@ func NewRouteServiceClient(httpClient connect.HTTPClient, baseURL string, opts .
 // routeServiceClient implements RouteServiceClient.
 type routeServiceClient struct {
 	watch        *connect.Client[v1.WatchRequest, v1.WatchResponse]
+	position     *connect.Client[v1.PositionRequest, v1.PositionResponse]
 	lookup       *connect.Client[v1.LookupRequest, v1.LookupResponse]
 	wake         *connect.Client[v1.WakeRequest, v1.WakeResponse]
 	sign         *connect.Client[v1.SignRequest, v1.SignResponse]
@@ -142,6 +153,15 @@ type routeServiceClient struct {
 // Watch calls proxy.v1.RouteService.Watch.
 func (c *routeServiceClient) Watch(ctx context.Context, req *v1.WatchRequest) (*connect.ServerStreamForClient[v1.WatchResponse], error) {
 	return c.watch.CallServerStream(ctx, connect.NewRequest(req))
+}
+
+// Position calls proxy.v1.RouteService.Position.
+func (c *routeServiceClient) Position(ctx context.Context, req *v1.PositionRequest) (*v1.PositionResponse, error) {
+	response, err := c.position.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
 }
 
 // Lookup calls proxy.v1.RouteService.Lookup.
@@ -203,6 +223,8 @@ type RouteServiceHandler interface {
 	// Watch streams the routing table and then its changes, until the caller disconnects. It starts with a snapshot, or with a delta if
 	// the server still has every change since the caller's version.
 	Watch(context.Context, *v1.WatchRequest, *connect.ServerStream[v1.WatchResponse]) error
+	// Position returns the version of the routing table that has all changes so far. Servers before 0.6 lack it.
+	Position(context.Context, *v1.PositionRequest) (*v1.PositionResponse, error)
 	// Lookup finds one sandbox that the caller's table lacks. NOT_FOUND is final: no such sandbox.
 	Lookup(context.Context, *v1.LookupRequest) (*v1.LookupResponse, error)
 	// Wake resumes a paused sandbox that has auto-resume enabled, and returns once it runs. Concurrent calls share one resume.
@@ -229,6 +251,12 @@ func NewRouteServiceHandler(svc RouteServiceHandler, opts ...connect.HandlerOpti
 		RouteServiceWatchProcedure,
 		svc.Watch,
 		connect.WithSchema(routeServiceMethods.ByName("Watch")),
+		connect.WithHandlerOptions(opts...),
+	)
+	routeServicePositionHandler := connect.NewUnaryHandlerSimple(
+		RouteServicePositionProcedure,
+		svc.Position,
+		connect.WithSchema(routeServiceMethods.ByName("Position")),
 		connect.WithHandlerOptions(opts...),
 	)
 	routeServiceLookupHandler := connect.NewUnaryHandlerSimple(
@@ -271,6 +299,8 @@ func NewRouteServiceHandler(svc RouteServiceHandler, opts ...connect.HandlerOpti
 		switch r.URL.Path {
 		case RouteServiceWatchProcedure:
 			routeServiceWatchHandler.ServeHTTP(w, r)
+		case RouteServicePositionProcedure:
+			routeServicePositionHandler.ServeHTTP(w, r)
 		case RouteServiceLookupProcedure:
 			routeServiceLookupHandler.ServeHTTP(w, r)
 		case RouteServiceWakeProcedure:
@@ -294,6 +324,10 @@ type UnimplementedRouteServiceHandler struct{}
 
 func (UnimplementedRouteServiceHandler) Watch(context.Context, *v1.WatchRequest, *connect.ServerStream[v1.WatchResponse]) error {
 	return connect.NewError(connect.CodeUnimplemented, errors.New("proxy.v1.RouteService.Watch is not implemented"))
+}
+
+func (UnimplementedRouteServiceHandler) Position(context.Context, *v1.PositionRequest) (*v1.PositionResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("proxy.v1.RouteService.Position is not implemented"))
 }
 
 func (UnimplementedRouteServiceHandler) Lookup(context.Context, *v1.LookupRequest) (*v1.LookupResponse, error) {
