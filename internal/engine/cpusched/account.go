@@ -29,7 +29,7 @@ type project struct {
 	members int
 	vtime   time.Duration
 	clock   clock // of its guests
-	// yields means that it is ahead of a project that more turns cannot help, because all busy guests of that one have a turn.
+	// yields means that its guests get lower weights, so that another project can catch up. See chooseYielding.
 	yields bool
 	tally
 }

@@ -170,7 +170,7 @@ func (s *Scheduler) weight(g *guest) int64 {
 }
 
 // trickle returns how much of a CPU a guest gets while it waits. Containers and VMs get half of their share that way, because short time
-// slices cost them little, and users notice when a VM stands still.
+// slices cost them little, and users notice when a VM freezes.
 func (*Scheduler) trickle(g *guest) float64 {
 	if g.takesTurns {
 		return 0

@@ -235,6 +235,8 @@ func (s *Scheduler) countWaits(queue []*guest, elapsed time.Duration, taken occu
 	s.interval.turns += time.Duration(float64(elapsed) * (taken.regular + float64(taken.urgent+taken.overdue)))
 }
 
+// chooseYielding marks the projects that are ahead of one whose busy guests all have a turn. More turns cannot give that project its share,
+// so the others get lower weights.
 func (s *Scheduler) chooseYielding() {
 	behind := time.Duration(math.MaxInt64)
 	for _, p := range s.projects {

@@ -111,7 +111,7 @@ type Table struct {
 	name    string
 	version int64
 	synced  bool
-	// advanced is closed and replaced whenever they are set.
+	// advanced is closed and replaced each time the watch has applied a complete update.
 	advanced chan struct{}
 	// staleSince is when the table lost contact with the servers; zero while it is in sync.
 	staleSince time.Time
