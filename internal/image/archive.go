@@ -71,7 +71,7 @@ func (b *build) openTar(ctx context.Context) (*os.File, error) {
 		return f, nil
 	}
 	b.report(Progress{Step: "unpack", Message: "decompressing " + b.source.Ref})
-	plain, closePlain, err := decompress(&cancelReader{ctx: ctx, r: f})
+	plain, closePlain, err := decompress(&countReader{ctx: ctx, r: f})
 	if err != nil {
 		return nil, errors.Join(err, f.Close())
 	}

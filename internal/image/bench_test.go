@@ -11,6 +11,8 @@ import (
 	"strconv"
 	"testing"
 	"time"
+
+	"github.com/cloister-dev/cloister/internal/image/store"
 )
 
 // benchDir puts the store of benchmarks on the file system of interest.
@@ -22,7 +24,7 @@ const (
 )
 
 // benchStore has a base image of the size of the default template: 15,000 files, 342 MiB.
-func benchStore(b *testing.B) (*Store, Image) {
+func benchStore(b *testing.B) (*Store, store.Image) {
 	b.Helper()
 	dir, err := os.MkdirTemp(*benchDir, "bench-") //nolint:usetesting // on the file system of interest
 	if err != nil {
@@ -157,7 +159,7 @@ func BenchmarkImport(b *testing.B) {
 	if err != nil {
 		b.Fatal(err)
 	}
-	timed := func(img Image) (int64, time.Duration) {
+	timed := func(img store.Image) (int64, time.Duration) {
 		began := time.Now()
 		moved, err := fetch(b, from, to, img.Digest, img.Bytes)
 		if err != nil {

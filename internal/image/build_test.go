@@ -79,7 +79,7 @@ func TestBuildFromRegistry(t *testing.T) {
 // assertNoLeftovers checks that no attempt left anything behind.
 func assertNoLeftovers(t *testing.T, s *Store) {
 	t.Helper()
-	left, err := os.ReadDir(s.tempDir())
+	left, err := os.ReadDir(s.TempDir())
 	if err != nil || len(left) != 0 {
 		t.Errorf("left behind: %v, %v", left, err)
 	}
@@ -166,7 +166,7 @@ func TestFallback(t *testing.T) {
 	}
 	defer closeTest(t, silent)
 	dir := t.TempDir()
-	s := newStore(t, func(c *Config) { c.ResponseTimeout = 50 * time.Millisecond })
+	s := newStore(t, func(c *Config) { c.Registry.ResponseTimeout = 50 * time.Millisecond })
 	var said []string
 	img, err := s.Build(t.Context(), Request{Sources: []string{silent.Addr().String() + "/base", "oci:/nowhere", "dir:" + dir}},
 		func(p Progress) { said = append(said, p.Message) })

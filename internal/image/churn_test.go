@@ -27,6 +27,7 @@ import (
 // randomLayer returns files, links and whiteouts. Most files are the same in all layers.
 func randomLayer(t *testing.T, random *rand.Rand) []byte {
 	t.Helper()
+	const chunkAlign, minShare, maxChunk = 4096, 32 << 10, 1 << 20 // the sizes at which a store.ChunkWriter changes its behavior
 	var buf bytes.Buffer
 	w, last := tar.NewWriter(&buf), ""
 	sizes := []int{0, 1, chunkAlign - 1, chunkAlign, chunkAlign + 1, 9000, minShare - chunkAlign, minShare, 70000}
@@ -149,7 +150,7 @@ func TestPullsEqualPlainExtraction(t *testing.T) {
 					t.Fatalf("fault %s: %s (-extracted +composed):\n%s", fault, refs[i], diff)
 				}
 			}
-			for _, img := range s.records(t.Context()) {
+			for _, img := range s.Records(t.Context()) {
 				must(t, s.Verify(t.Context(), img.Digest))
 			}
 			assertNoLeftovers(t, s)

@@ -16,6 +16,7 @@ import (
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/image/erofs"
+	"github.com/cloister-dev/cloister/internal/image/store"
 	"github.com/cloister-dev/cloister/internal/image/tree"
 )
 
@@ -33,17 +34,17 @@ func (s *Store) composedDir() string { return filepath.Join(s.cfg.Dir, "composed
 // restores base's guest agent, hostname, hosts and resolv.conf files and the directories that a sandbox needs, and adds nothing else.
 // report may be nil, and cancellation works as in Build. Errors: ErrNotFound if the base or a layer is not in the store, ErrInvalid for
 // layers that do not apply or exceed the limits, ErrExhausted for a full disk.
-func (s *Store) Compose(ctx context.Context, base string, layers []string, report func(Progress)) (Image, error) {
+func (s *Store) Compose(ctx context.Context, base string, layers []string, report func(Progress)) (store.Image, error) {
 	return s.composeCached(ctx, base, layers, "", report)
 }
 
 // ComposeFinal is Compose for the result of a project's build. It also extends the permissions of a template to the files of the layers.
 // It replaces the guest agent of another release with this node's, even without layers.
-func (s *Store) ComposeFinal(ctx context.Context, base string, layers []string, project string, report func(Progress)) (Image, error) {
+func (s *Store) ComposeFinal(ctx context.Context, base string, layers []string, project string, report func(Progress)) (store.Image, error) {
 	return s.composeCached(ctx, base, layers, project, report)
 }
 
-func (s *Store) composeCached(ctx context.Context, base string, layers []string, project string, report func(Progress)) (Image, error) {
+func (s *Store) composeCached(ctx context.Context, base string, layers []string, project string, report func(Progress)) (store.Image, error) {
 	under, err := s.Get(ctx, base)
 	if err != nil {
 		return under, err
@@ -59,7 +60,7 @@ func (s *Store) composeCached(ctx context.Context, base string, layers []string,
 	if agent != nil {
 		key = hashText(s.agentDigest(agent), key)
 	}
-	if img, ok := s.composed(ctx, key); ok && (project == "" || img.belongsTo(project)) {
+	if img, ok := s.composed(ctx, key); ok && (project == "" || img.BelongsTo(project)) {
 		s.claim(layers...)
 		return img, nil
 	}
@@ -74,13 +75,13 @@ func (s *Store) composeCached(ctx context.Context, base string, layers []string,
 		return Built{Image: img}, err
 	})
 	if err != nil {
-		return Image{}, fmt.Errorf("compose image on %s: %w", base, err)
+		return store.Image{}, fmt.Errorf("compose image on %s: %w", base, err)
 	}
 	return built.Image, nil
 }
 
 // replacementAgent returns the guest agent for the result of a project's build, or nil if the base's agent stays.
-func (s *Store) replacementAgent(base *Image, project string) ([]byte, error) {
+func (s *Store) replacementAgent(base *store.Image, project string) ([]byte, error) {
 	if project == "" || s.cfg.Guest == nil || base.GuestDigest == "" {
 		return nil, nil
 	}
@@ -101,10 +102,10 @@ func (b *build) updateAgent() error {
 }
 
 // composed returns the cached result of an earlier Compose.
-func (s *Store) composed(ctx context.Context, key string) (Image, bool) {
+func (s *Store) composed(ctx context.Context, key string) (store.Image, bool) {
 	digest, err := readComposeRecord(filepath.Join(s.composedDir(), key))
 	if err != nil {
-		return Image{}, false
+		return store.Image{}, false
 	}
 	img, err := s.Get(ctx, digest)
 	return img, err == nil && !img.Damaged
@@ -127,43 +128,43 @@ func (s *Store) writeComposeRecord(path, digest string) error {
 	return s.replace(path, data)
 }
 
-func (s *Store) compose(ctx context.Context, base Image, layers []string, project string, report func(Progress)) (img Image, err error) {
+func (s *Store) compose(ctx context.Context, base store.Image, layers []string, project string, report func(Progress)) (img store.Image, err error) {
 	if len(layers) > maxLayers {
-		return Image{}, errdefs.Invalidf("%d layers; at most %d are allowed", len(layers), maxLayers)
+		return store.Image{}, errdefs.Invalidf("%d layers; at most %d are allowed", len(layers), maxLayers)
 	}
-	work, err := os.MkdirTemp(s.tempDir(), "compose-")
+	work, err := os.MkdirTemp(s.TempDir(), "compose-")
 	if err != nil {
-		return Image{}, exhaustedIfFull(err)
+		return store.Image{}, exhaustedIfFull(err)
 	}
-	b := &build{store: s, report: report, work: work, image: Built{Image: Image{
+	b := &build{store: s, report: report, work: work, image: Built{Image: store.Image{
 		GuestDigest: base.GuestDigest, CreatedAt: time.Now().UTC(), Base: base.Digest, Layers: slices.Clone(layers),
 		Root: cmp.Or(base.Root, base.Base), SourceLayers: base.SourceLayers, Pulled: base.Pulled, Stacked: slices.Clone(base.Stacked), Project: project,
 	}}}
 	defer func() { err = errors.Join(err, b.close()) }()
 	report(Progress{Step: "unpack", Message: fmt.Sprintf("%d layers on top of %s", len(layers), base.Digest)})
 	if b.tree, err = b.openBase(ctx, base.Digest); err != nil {
-		return Image{}, err
+		return store.Image{}, err
 	}
 	given := nodeFilesOf(b.tree)
 	for i, layer := range layers {
 		if err := b.stack(ctx, layer); err != nil {
-			return Image{}, fmt.Errorf("layer %s: %w", layer, err)
+			return store.Image{}, fmt.Errorf("layer %s: %w", layer, err)
 		}
 		if len(b.image.Stacked) < maxLayers {
-			b.image.Stacked = append(b.image.Stacked, LayerInfo{layer, s.layerBytes(layer)})
+			b.image.Stacked = append(b.image.Stacked, store.LayerInfo{Digest: layer, Bytes: s.layerBytes(layer)})
 		}
 		report(Progress{Step: "unpack", Fraction: filledShare * float64(i+1) / float64(len(layers))})
 	}
 	b.reportXattrs()
 	if err := errors.Join(given.restore(b.tree), b.updateAgent()); err != nil {
-		return Image{}, fmt.Errorf("finalize the image: %w", err)
+		return store.Image{}, fmt.Errorf("finalize the image: %w", err)
 	}
 	if project != "" {
 		grantAccess(b.tree)
 		b.image.Owners = []string{project}
 	}
 	if err := b.pack(ctx); err != nil {
-		return Image{}, err
+		return store.Image{}, err
 	}
 	if img, err = b.publish(ctx); err == nil {
 		s.log.InfoContext(ctx, "image composed", slog.String("digest", img.Digest), slog.String("base", base.Digest),
@@ -192,20 +193,16 @@ func (b *build) openImage(ctx context.Context, digest string) (*tree.Tree, error
 
 // openBase is openImage for an image whose files the build will clone. It verifies the image.
 func (b *build) openBase(ctx context.Context, digest string) (*tree.Tree, error) {
-	img, f, err := b.store.Open(ctx, digest)
+	c, err := b.store.OpenChunked(ctx, digest)
 	if err != nil {
 		return nil, err
 	}
-	b.release = append(b.release, f)
-	c, err := b.store.chunksOf(ctx, &img, f)
-	if err != nil {
-		return nil, err
-	}
-	if err := b.store.checkFile(ctx, c); err != nil {
+	b.release = append(b.release, c.File())
+	if err := b.store.CheckFile(ctx, c); err != nil {
 		return nil, err
 	}
 	b.sources = append(b.sources, c)
-	return erofs.Read(ctx, f, b.store.cfg.Limits)
+	return erofs.Read(ctx, c.File(), b.store.cfg.Limits)
 }
 
 // stack applies a stored layer to the tree.
@@ -266,9 +263,13 @@ func (s *Store) pruneRecords(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	stored := map[string]bool{}
+	for _, img := range s.Records(ctx) {
+		stored[img.Digest] = true
+	}
 	for _, e := range entries {
 		path := filepath.Join(s.composedDir(), e.Name())
-		if digest, err := readComposeRecord(path); err == nil && s.catalog.get(digest) != nil {
+		if digest, err := readComposeRecord(path); err == nil && stored[digest] {
 			continue
 		}
 		if _, ok := s.composed(ctx, e.Name()); ok {

@@ -19,11 +19,12 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
+	"github.com/cloister-dev/cloister/internal/image/store"
 	"github.com/cloister-dev/cloister/internal/image/tree"
 )
 
 // base builds an image from a small directory.
-func base(t *testing.T, s *Store) Image {
+func base(t *testing.T, s *Store) store.Image {
 	t.Helper()
 	dir := t.TempDir()
 	for name, body := range map[string]string{
@@ -120,9 +121,9 @@ func TestCompose(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	want := Image{
+	want := store.Image{
 		Digest: img.Digest, Bytes: img.Bytes, GuestDigest: under.GuestDigest, CreatedAt: img.CreatedAt,
-		Base: under.Digest, Layers: []string{one, two}, Stacked: []LayerInfo{{one, 3072}, {two, 3072}}, Added: img.Added,
+		Base: under.Digest, Layers: []string{one, two}, Stacked: []store.LayerInfo{{Digest: one, Bytes: 3072}, {Digest: two, Bytes: 3072}}, Added: img.Added,
 	}
 	if diff := cmp.Diff(want, img); diff != "" {
 		t.Errorf("image (-want +got):\n%s", diff)

@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
+	"github.com/cloister-dev/cloister/internal/image/store"
 )
 
 // rot changes the only copy of a text on the device of a reflinkDisk. The file system does not notice.
@@ -57,33 +58,32 @@ func TestDamageIsNotInherited(t *testing.T) {
 	one, two, three := sibling("one"), sibling("two"), sibling("three")
 	for name, tt := range map[string]struct {
 		text string
-		then func(t *testing.T, s *Store, first Image)
+		then func(t *testing.T, s *Store, first store.Image)
 	}{
-		"a cached layer":   {inBase, func(t *testing.T, s *Store, _ Image) { t.Helper(); mustPull(t, s, three) }},
-		"a sibling's file": {inOwn, func(t *testing.T, s *Store, _ Image) { t.Helper(); mustPull(t, s, three) }},
-		"a step's file": {inOwn, func(t *testing.T, s *Store, _ Image) {
+		"a cached layer":   {inBase, func(t *testing.T, s *Store, _ store.Image) { t.Helper(); mustPull(t, s, three) }},
+		"a sibling's file": {inOwn, func(t *testing.T, s *Store, _ store.Image) { t.Helper(); mustPull(t, s, three) }},
+		"a step's file": {inOwn, func(t *testing.T, s *Store, _ store.Image) {
 			t.Helper()
 			must(t, s.Verify(t.Context(), finalOnTop(t, s, "default", base(t, s), "copy", inOwn).Digest))
 		}},
-		"the scrub": {inBase, func(t *testing.T, s *Store, first Image) {
+		"the scrub": {inBase, func(t *testing.T, s *Store, first store.Image) {
 			t.Helper()
-			s.setVerified(first.Digest, time.Now().Add(-scrubInterval))
-			s.scrubDue(t.Context())
+			must(t, os.Chtimes(imageDir(s, first.Digest), time.Time{}, time.Now().Add(-7*24*time.Hour))) // its last verification
+			scrubbed(t, s)
 		}},
 		"a build's base": {inBase, wantComposeRefused},
-		"an older release's base": {inBase, func(t *testing.T, s *Store, first Image) {
+		"an older release's base": {inBase, func(t *testing.T, s *Store, first store.Image) {
 			t.Helper()
-			dir, _ := s.dirOf(first.Digest)
-			must(t, os.Remove(filepath.Join(dir, chunksFile)))
+			must(t, os.Remove(filepath.Join(imageDir(s, first.Digest), "chunks")))
 			wantComposeRefused(t, s, first)
 		}},
-		"a transfer's seed": {inBase, func(t *testing.T, s *Store, first Image) {
+		"a transfer's seed": {inBase, func(t *testing.T, s *Store, first store.Image) {
 			t.Helper()
 			from := chunkedStore(t, t.TempDir())
 			img := mustPull(t, from, three)
 			var raw bytes.Buffer
 			must(t, from.WriteIndex(t.Context(), img.Digest, &raw))
-			index, err := ReadIndex(&raw, img.Bytes)
+			index, err := store.ReadIndex(&raw, img.Bytes)
 			must(t, err)
 			im, err := s.Import(t.Context(), img.Digest)
 			must(t, err)
@@ -113,7 +113,7 @@ func TestDamageIsNotInherited(t *testing.T) {
 	}
 }
 
-func wantComposeRefused(t *testing.T, s *Store, under Image) {
+func wantComposeRefused(t *testing.T, s *Store, under store.Image) {
 	t.Helper()
 	r := s.NewRecorder()
 	defer closeTest(t, r)

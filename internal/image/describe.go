@@ -5,10 +5,9 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"os"
-	"path/filepath"
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
+	"github.com/cloister-dev/cloister/internal/image/store"
 )
 
 // Describe returns the metadata of the first usable source without fetching its image, so the result has no digest. Errors: as for Build.
@@ -49,14 +48,14 @@ func (s *Store) describe(ctx context.Context, src Source, req Request) (img Buil
 			return Built{}, err
 		}
 	}
-	b.image.Image = Image{}
+	b.image.Image = store.Image{}
 	return b.image, nil
 }
 
 // Recorded returns the source metadata in an image's record. Version 0.1 stored there the metadata of the first source that produced the
 // image. Errors: ErrNotFound if the record has none.
 func (s *Store) Recorded(_ context.Context, digest string) (Built, error) {
-	dir, err := s.dirOf(digest)
+	raw, err := s.RawRecord(digest)
 	if err != nil {
 		return Built{}, err
 	}
@@ -65,14 +64,7 @@ func (s *Store) Recorded(_ context.Context, digest string) (Built, error) {
 		Resolved string    `json:"resolved"`
 		Config   RunConfig `json:"config"`
 	}
-	raw, err := os.ReadFile(filepath.Join(dir, recordFile)) //nolint:gosec // a file of the store's own
-	if errors.Is(err, os.ErrNotExist) {
-		return Built{}, errdefs.NotFoundf("image %s is not in the cache", digest)
-	}
-	if err == nil {
-		err = json.Unmarshal(raw, &old)
-	}
-	if err != nil {
+	if err := json.Unmarshal(raw, &old); err != nil {
 		return Built{}, fmt.Errorf("read image %s: %w", digest, err)
 	}
 	if old.Source == "" {

@@ -75,15 +75,11 @@ func TestRecordedByVersion01(t *testing.T) {
 	if _, err := s.Recorded(t.Context(), img.Digest); !errors.Is(err, errdefs.ErrNotFound) {
 		t.Errorf("record in the current format: %v", err)
 	}
-	dir, err := s.dirOf(img.Digest)
-	if err != nil {
-		t.Fatal(err)
-	}
 	old, err := os.ReadFile(filepath.Join("testdata", "version-0.1.json"))
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := os.WriteFile(filepath.Join(dir, recordFile), old, 0o600); err != nil {
+	if err := os.WriteFile(filepath.Join(imageDir(s, img.Digest), "image.json"), old, 0o600); err != nil {
 		t.Fatal(err)
 	}
 	want := Built{

@@ -13,6 +13,7 @@ import (
 	"github.com/zeebo/blake3"
 
 	"github.com/cloister-dev/cloister/internal/image/erofs"
+	"github.com/cloister-dev/cloister/internal/image/store"
 	"github.com/cloister-dev/cloister/internal/image/tree"
 )
 
@@ -20,21 +21,20 @@ import (
 // fits another if both have the same System, and the same files Under that layer.
 type Fingerprint struct {
 	store  *Store
+	digest string
 	tree   *tree.Tree
-	chunks *chunkedFile
+	chunks *store.ChunkedFile
 }
 
 // Fingerprint reads the metadata of an image. Errors: ErrNotFound.
 func (s *Store) Fingerprint(ctx context.Context, digest string) (*Fingerprint, error) {
-	img, f, err := s.Open(ctx, digest)
+	c, err := s.OpenChunked(ctx, digest)
 	if err != nil {
 		return nil, err
 	}
-	defer func() { _ = f.Close() }() // read-only
-	fp := &Fingerprint{store: s}
-	if fp.chunks, err = s.chunksOf(ctx, &img, f); err == nil {
-		fp.tree, err = erofs.Read(ctx, f, s.cfg.Limits)
-	}
+	defer func() { _ = c.File().Close() }() // read-only
+	fp := &Fingerprint{store: s, digest: digest, chunks: c}
+	fp.tree, err = erofs.Read(ctx, c.File(), s.cfg.Limits)
 	return fp, err
 }
 
@@ -94,9 +94,9 @@ func (fp *Fingerprint) write(sum io.Writer, at string, n *tree.Node, selected fu
 		return
 	}
 	off, size := erofs.Location(n.Content)
-	chunks, err := fp.chunks.slice(off, size)
+	chunks, err := fp.chunks.Slice(off, size)
 	if err != nil {
-		chunks = chunkList(fp.chunks.image) // equals no other image's file
+		chunks = store.ChunkList(fp.digest) // equals no other image's file
 	}
 	_, _ = fmt.Fprintf(sum, "%s\x00%s\x00%o %d %d %d %d %s", at, n.Target, n.Mode, n.UID, n.GID, n.Rdev, n.Size(), []byte(chunks))
 	for _, name := range n.Names() {

@@ -199,7 +199,7 @@ func TestKilledDuringUnpack(t *testing.T) {
 	<-h.reached
 	kill(t, cmd)
 	close(h.release)
-	if left, err := os.ReadDir(s.tempDir()); err != nil || len(left) == 0 {
+	if left, err := os.ReadDir(s.TempDir()); err != nil || len(left) == 0 {
 		t.Fatalf("the killed build left no temporary files: %v, %v", left, err)
 	}
 	if all, err := s.List(t.Context()); err != nil || len(all) != 0 {
@@ -400,7 +400,7 @@ func TestCancelledBootstrap(t *testing.T) {
 func TestRecoverUnmounts(t *testing.T) {
 	requireHosts(t)
 	s := newStore(t, nil)
-	point := filepath.Join(s.tempDir(), "build-x", "root", "proc dir")
+	point := filepath.Join(s.TempDir(), "build-x", "root", "proc dir")
 	if err := os.MkdirAll(point, 0o700); err != nil {
 		t.Fatal(err)
 	}

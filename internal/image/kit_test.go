@@ -229,3 +229,8 @@ func push(t *testing.T, host, repo string, img v1.Image) string {
 func quietRegistry() http.Handler {
 	return registry.New(registry.Logger(slog.NewLogLogger(slog.DiscardHandler, slog.LevelDebug)))
 }
+
+// imageDir returns the directory of a stored image.
+func imageDir(s *Store, digest string) string {
+	return filepath.Join(s.cfg.Dir, "images", strings.TrimPrefix(digest, "sha256:"))
+}

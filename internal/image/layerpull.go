@@ -18,6 +18,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/image/erofs"
+	"github.com/cloister-dev/cloister/internal/image/store"
 	"github.com/cloister-dev/cloister/internal/image/tree"
 )
 
@@ -66,9 +67,9 @@ func (b *build) unpackCached(ctx context.Context, c *container, total int64) err
 	b.image.Added = p.added.Load()
 	for i, l := range p.layers {
 		if i < len(b.image.Pulled) {
-			b.image.Pulled[i].Bytes = l.size()
+			b.image.Pulled[i].Bytes = l.Size()
 		}
-		if err := b.tree.ApplyEntries(l.entries, func(off, size int64) tree.Content { return erofs.Blocks(l.file, off, size) }); err != nil {
+		if err := b.tree.ApplyEntries(l.entries, func(off, size int64) tree.Content { return erofs.Blocks(l.File(), off, size) }); err != nil {
 			return fmt.Errorf("layer %d of %d: %w", i+1, len(p.layers), err)
 		}
 	}
@@ -91,7 +92,7 @@ func (p *pull) fetch(ctx context.Context, selected func(diffID string) bool) err
 			}
 			p.mu.Lock()
 			defer p.mu.Unlock()
-			p.layers[i], p.release, p.sources = u, append(p.release, u.file), append(p.sources, u.chunkedFile)
+			p.layers[i], p.release, p.sources = u, append(p.release, u.File()), append(p.sources, u.ChunkedFile)
 			return nil
 		})
 	}
@@ -142,7 +143,7 @@ func (p *pull) layer(ctx context.Context, l layer, name string) (*unpackedLayer,
 func (p *pull) chargeAll(u *unpackedLayer) error {
 	for i := range u.entries {
 		if err := p.charge(&u.entries[i]); err != nil {
-			return errors.Join(err, u.file.Close())
+			return errors.Join(err, u.File().Close())
 		}
 	}
 	return nil
@@ -175,27 +176,27 @@ func (p *pull) download(ctx context.Context, l layer) (*unpackedLayer, error) {
 	if err != nil {
 		return nil, err
 	}
-	out := p.store.newChunkWriter(ctx, f, p.seeds)
+	out := p.store.NewChunkWriter(ctx, f, p.seeds)
 	entries, err := p.receive(ctx, l, out)
 	if err == nil {
-		err = out.finish(ctx)
+		err = out.Finish(ctx)
 	}
-	u := &unpackedLayer{newChunkedFile(f, out.list), entries}
+	u := &unpackedLayer{out.File(), entries}
 	if err == nil {
 		err = p.store.putCached(p.key(l), u, work)
 	}
 	if err != nil {
 		return nil, errors.Join(err, f.Close())
 	}
-	if p.store.reflinks.Load() {
-		p.added.Add(out.added)
+	if p.store.HasReflinks() {
+		p.added.Add(out.Added())
 		_ = unix.Fadvise(int(f.Fd()), 0, 0, unix.FADV_DONTNEED) // a reflink cannot use these pages
 	}
 	return u, nil
 }
 
 // receive downloads, decompresses and stores a layer in three goroutines.
-func (p *pull) receive(ctx context.Context, l layer, out *chunkWriter) (entries []tree.Entry, err error) {
+func (p *pull) receive(ctx context.Context, l layer, out *store.ChunkWriter) (entries []tree.Entry, err error) {
 	body, err := l.open()
 	if err != nil {
 		return nil, err
@@ -220,7 +221,7 @@ func (p *pull) receive(ctx context.Context, l layer, out *chunkWriter) (entries 
 	err = tree.ReadLayer(ctx, plain, func(e tree.Entry, contents io.Reader) (err error) {
 		if err = p.charge(&e); err == nil {
 			e.Name, e.Link = strings.Clone(e.Name), strings.Clone(e.Link) // they can be parts of a large PAX header
-			e.Off, err = out.addFile(contents, e.Size)
+			e.Off, err = out.AddFile(contents, e.Size)
 			entries = append(entries, e)
 		}
 		return err

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/cloister-dev/cloister/internal/core/types"
+	"github.com/cloister-dev/cloister/internal/image/store"
 )
 
 const (
@@ -28,7 +29,7 @@ type pulls struct {
 
 type pendingPull struct {
 	by    *build
-	image Image
+	image store.Image
 	done  chan struct{}
 }
 
@@ -38,12 +39,12 @@ func (ps *pulls) add(b *build, best int) (ahead *pendingPull) {
 	if b.seeds == nil {
 		return nil
 	}
-	own := &pendingPull{b, Image{Owners: b.image.Owners, SourceLayers: b.image.SourceLayers}, make(chan struct{})}
-	kinship := own.image.kinship()
+	own := &pendingPull{b, store.Image{Owners: b.image.Owners, SourceLayers: b.image.SourceLayers}, make(chan struct{})}
+	kinship := own.image.Kinship()
 	ps.mu.Lock()
 	defer ps.mu.Unlock()
 	for _, p := range ps.pending {
-		if common := kinship(&p.image); common > best && own.image.mayShare(&p.image) {
+		if common := kinship(&p.image); common > best && own.image.MayShare(&p.image) {
 			ahead, best = p, common
 		}
 	}

@@ -18,11 +18,12 @@ import (
 	v1 "github.com/google/go-containerregistry/pkg/v1"
 	"github.com/google/go-containerregistry/pkg/v1/empty"
 	"github.com/google/go-containerregistry/pkg/v1/mutate"
-	"github.com/google/go-containerregistry/pkg/v1/remote"
 	ocitypes "github.com/google/go-containerregistry/pkg/v1/types"
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
+	"github.com/cloister-dev/cloister/internal/image/registry"
+	"github.com/cloister-dev/cloister/internal/image/store"
 )
 
 // The labels that Push writes. A Build of the pushed image returns them in Built.Config.Labels. Numbers are decimal.
@@ -52,7 +53,7 @@ type PushRequest struct {
 	Destination string
 	// Username and Password are registry credentials. If both are empty, the host's Docker credentials are used.
 	Username, Password string
-	Restrictions
+	registry.Restrictions
 	// The remaining fields go into the image's configuration and labels. Zero values are omitted.
 	Env          map[string]string
 	User         string
@@ -70,7 +71,7 @@ type pushing struct {
 	build
 	request PushRequest
 	to      Source
-	image   Image
+	image   store.Image
 	// layers are lowest first.
 	layers []*pushLayer
 
@@ -102,7 +103,7 @@ func (s *Store) Push(ctx context.Context, r PushRequest, report func(Progress)) 
 		return err
 	}
 	p.store = s
-	if p.work, err = os.MkdirTemp(s.tempDir(), "push-"); err != nil {
+	if p.work, err = os.MkdirTemp(s.TempDir(), "push-"); err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, p.close()) }()
@@ -245,15 +246,9 @@ func (p *pushing) registry(ctx context.Context, img v1.Image) error {
 	if err != nil {
 		return errdefs.Invalidf("image reference %q: %v", p.to.Ref, err)
 	}
-	ctx, watch := p.store.newWatch(ctx, ref.Context().RegistryStr(), p.request.Restrictions)
-	defer watch.stop()
 	p.reportMessage("contacting " + ref.Context().RegistryStr())
-	auth, err := loginOf(ctx, watch, ref.Context(), Request{Username: p.request.Username, Password: p.request.Password, Restrictions: p.request.Restrictions})
-	if err != nil {
-		return registryError(ctx, "push", err)
-	}
-	options := remoteOptions(ctx, watch, auth)
-	return registryError(ctx, "push", remote.Write(ref, img, options...))
+	r := p.request
+	return p.store.registries.Push(ctx, ref, registry.Request{Username: r.Username, Password: r.Password, Restrictions: r.Restrictions}, img)
 }
 
 func (p *pushing) reportMessage(message string) {

@@ -15,12 +15,13 @@ import (
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
+	"github.com/cloister-dev/cloister/internal/image/store"
 	"github.com/cloister-dev/cloister/internal/lib/diskclaim"
 	"github.com/cloister-dev/cloister/internal/lib/diskclaim/claimtest"
 )
 
 // composed makes a base and an image with two layers on it.
-func composed(t *testing.T, s *Store) Image {
+func composed(t *testing.T, s *Store) store.Image {
 	t.Helper()
 	under := base(t, s)
 	r := s.NewRecorder()

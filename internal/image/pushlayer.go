@@ -78,7 +78,7 @@ func (l *pushLayer) saveBlob() error {
 // write writes the uncompressed archive.
 func (l *pushLayer) write(w io.Writer) error {
 	if !l.image {
-		_, err := io.Copy(w, &cancelReader{ctx: l.ctx, r: io.NewSectionReader(l.file, 0, 1<<62)})
+		_, err := io.Copy(w, &countReader{ctx: l.ctx, r: io.NewSectionReader(l.file, 0, 1<<62)})
 		return err
 	}
 	t, err := erofs.Read(l.ctx, l.file, l.push.store.cfg.Limits)

@@ -10,11 +10,12 @@ import (
 	"strings"
 
 	"github.com/cloister-dev/cloister/internal/image/recipe"
+	"github.com/cloister-dev/cloister/internal/image/store"
 )
 
 // parts returns a base image and the layers on top of it that a project may export. A layer retains the files that later ones delete, so
 // the base includes the layers of other projects, and those with the sources of mounts.
-func (s *Store) parts(ctx context.Context, img Image, project string) (root string, layers []string) {
+func (s *Store) parts(ctx context.Context, img store.Image, project string) (root string, layers []string) {
 	for img.Base != "" && img.Project == project {
 		base, err := s.Get(ctx, img.Base)
 		if err != nil || slices.ContainsFunc(img.Layers, func(l string) bool { return !s.isExportable(l) }) {

@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 
 	"github.com/cloister-dev/cloister/internal/image/delta"
+	"github.com/cloister-dev/cloister/internal/image/store"
 	"github.com/cloister-dev/cloister/internal/image/tree"
 	"github.com/cloister-dev/cloister/internal/lib/diskclaim"
 )
@@ -35,7 +36,7 @@ func (r *Recorder) Add(ctx context.Context, archive io.Reader) (layer Layer, err
 			err = fmt.Errorf("record a layer: %w", exhaustedIfFull(err))
 		}
 	}()
-	work, err := os.MkdirTemp(r.store.tempDir(), "layer-")
+	work, err := os.MkdirTemp(r.store.TempDir(), "layer-")
 	if err != nil {
 		return Layer{}, err
 	}
@@ -65,18 +66,17 @@ func (r *Recorder) Add(ctx context.Context, archive io.Reader) (layer Layer, err
 
 // write writes what is new in next to f and moves it into the store.
 func (r *Recorder) write(ctx context.Context, f *os.File, next *delta.Archive) (Layer, error) {
-	out := newImageWriter(f)
-	out.claim = diskclaim.From(ctx)
+	out := store.NewFileWriter(f, diskclaim.From(ctx))
 	entries, err := next.Write(ctx, out, r.last, func(off, size int64) tree.Content {
 		return tree.Extent{File: f, Off: off, Bytes: size}
 	})
 	if err != nil || entries == 0 {
 		return Layer{}, err
 	}
-	if err := out.flush(); err != nil {
+	if err := out.Flush(); err != nil {
 		return Layer{}, err
 	}
-	layer := Layer{Digest: out.digest(), Bytes: out.at}
+	layer := Layer{Digest: out.Digest(), Bytes: out.Size()}
 	return layer, r.store.storeLayer(f, layer.Digest)
 }
 

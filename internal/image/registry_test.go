@@ -3,30 +3,23 @@ package image
 import (
 	"bytes"
 	"cmp"
-	"context"
-	"crypto/hmac"
-	"crypto/sha256"
-	"encoding/base64"
-	"encoding/hex"
 	"errors"
 	"fmt"
 	"io"
-	"log/slog"
 	"net/http"
 	"net/http/httptest"
 	"strconv"
 	"strings"
 	"sync"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/google/go-containerregistry/pkg/name"
-	"github.com/google/go-containerregistry/pkg/registry"
 	"github.com/google/go-containerregistry/pkg/v1/random"
 	"github.com/google/go-containerregistry/pkg/v1/remote"
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
+	"github.com/cloister-dev/cloister/internal/image/registry"
 )
 
 const mockLayerBytes = 200_000
@@ -43,7 +36,7 @@ type mockRegistry struct {
 
 func newMockRegistry(t *testing.T, repositories ...string) *mockRegistry {
 	t.Helper()
-	m := &mockRegistry{inner: registry.New(registry.Logger(slog.NewLogLogger(slog.DiscardHandler, slog.LevelInfo)))}
+	m := &mockRegistry{inner: quietRegistry()}
 	server := httptest.NewServer(m)
 	t.Cleanup(server.Close)
 	m.host = server.Listener.Addr().String()
@@ -97,7 +90,7 @@ func (w *cutWriter) Write(p []byte) (int, error) {
 
 func pullStore(t *testing.T, cfg Config) *Store {
 	t.Helper()
-	cfg.Dir, cfg.ResponseTimeout = t.TempDir(), time.Minute
+	cfg.Dir, cfg.Registry.ResponseTimeout = t.TempDir(), time.Minute
 	s, err := New(cfg)
 	if err != nil {
 		t.Fatal(err)
@@ -106,7 +99,7 @@ func pullStore(t *testing.T, cfg Config) *Store {
 }
 
 func pullRequest(source string) Request {
-	return Request{Sources: []string{source}, Unmodified: true, Restrictions: Restrictions{NoLogin: true}}
+	return Request{Sources: []string{source}, Unmodified: true, Restrictions: registry.Restrictions{NoLogin: true}}
 }
 
 func wantPull(t *testing.T, s *Store, req Request, kind error) (Built, error) {
@@ -178,48 +171,6 @@ func TestLongRateLimitIsRemembered(t *testing.T) {
 	}
 }
 
-// handlerTransport serves requests without a network.
-type handlerTransport http.HandlerFunc
-
-func (h handlerTransport) RoundTrip(r *http.Request) (*http.Response, error) {
-	w := httptest.NewRecorder()
-	h(w, r)
-	return w.Result(), nil
-}
-
-func TestRetriesWaitAsRequested(t *testing.T) {
-	for _, tt := range []struct {
-		status, refusals int
-		header           string
-		wait             time.Duration
-		want             error
-	}{
-		{429, 2, "100", 200 * time.Second, nil},
-		{503, 1, "Sat, 01 Jan 2000 00:02:00 GMT", 2 * time.Minute, nil},
-		{429, 3, "soon", time.Second, nil},
-		{502, 3, "", 0, nil},
-		{429, 1000, "0", time.Minute, errdefs.ErrExhausted},
-		{429, 10, "", time.Second, errdefs.ErrExhausted},
-	} {
-		synctest.Test(t, func(t *testing.T) {
-			ctx, fail := context.WithCancelCause(t.Context())
-			defer fail(nil)
-			r := &retrier{spec: pullSpec{maxWait: pullWait, notify: func(string) {}}, limits: &rateLimits{}, fail: fail}
-			r.inner = handlerTransport(func(w http.ResponseWriter, _ *http.Request) {
-				if tt.refusals--; tt.refusals >= 0 {
-					w.Header().Set("Retry-After", tt.header)
-					w.WriteHeader(tt.status)
-				}
-			})
-			began := time.Now()
-			resp, err := r.RoundTrip(httptest.NewRequestWithContext(ctx, http.MethodGet, "/v2/app/manifests/1", nil))
-			if !errors.Is(err, tt.want) || time.Since(began) < tt.wait || err == nil && (resp.Body.Close() != nil || resp.StatusCode != http.StatusOK) {
-				t.Errorf("%+v: got %v, %v after %v", tt, resp, err, time.Since(began))
-			}
-		})
-	}
-}
-
 func TestMirrorsComeFirstAndGetNoLogin(t *testing.T) {
 	origin, mirror := newMockRegistry(t, "app", "private", "damaged"), newMockRegistry(t, "hub/app", "hub/damaged")
 	mirror.set(func(w http.ResponseWriter, r *http.Request) bool {
@@ -236,7 +187,7 @@ func TestMirrorsComeFirstAndGetNoLogin(t *testing.T) {
 	})
 	want, _ := wantPull(t, pullStore(t, Config{}), pullRequest(origin.host+"/app"), nil)
 	for repository, fromOrigin := range map[string]bool{"app": false, "private": true, "damaged": true} {
-		s := pullStore(t, Config{Mirrors: []string{origin.host + "=" + mirror.host + "/hub"}})
+		s := pullStore(t, Config{Registry: registry.Config{Mirrors: []string{origin.host + "=" + mirror.host + "/hub"}}})
 		req := pullRequest(origin.host + "/" + repository)
 		req.Username, req.Password, req.Restricted = "ada", "secret", !fromOrigin
 		got, _ := wantPull(t, s, req, nil)
@@ -258,52 +209,5 @@ func TestLookupAndPullReadTheManifestOnce(t *testing.T) {
 	_, _ = wantPull(t, pullStore(t, Config{}), req, nil)
 	if m.set(nil); err != nil || len(found.Layers) != 1 || reads != 1 {
 		t.Errorf("layers %v, %v, after %d reads", found.Layers, err, reads)
-	}
-}
-
-// signatureOf computes AWS Signature Version 4 for a request to ECR, independently of the product's signer.
-func signatureOf(r *http.Request, secret, region string) string {
-	_, names, _ := strings.Cut(r.Header.Get("Authorization"), "SignedHeaders=")
-	names, _, _ = strings.Cut(names, ",")
-	r.Header.Set("Host", r.URL.Host)
-	canonical := []byte("POST\n/\n\n")
-	for header := range strings.SplitSeq(names, ";") {
-		canonical = fmt.Appendf(canonical, "%s:%s\n", header, r.Header.Get(header))
-	}
-	body, _ := io.ReadAll(r.Body)
-	canonical = fmt.Appendf(canonical, "\n%s\n%x", names, sha256.Sum256(body))
-	date, key := r.Header.Get("X-Amz-Date"), []byte("AWS4"+secret)
-	scope := []string{date[:8], region, "ecr", "aws4_request"}
-	for _, text := range append(scope, fmt.Sprintf("AWS4-HMAC-SHA256\n%s\n%s\n%x", date, strings.Join(scope, "/"), sha256.Sum256(canonical))) {
-		mac := hmac.New(sha256.New, key)
-		mac.Write([]byte(text))
-		key = mac.Sum(nil)
-	}
-	return hex.EncodeToString(key)
-}
-
-func TestEachECRLoginGetsANewPassword(t *testing.T) {
-	issued := 0
-	api := handlerTransport(func(w http.ResponseWriter, r *http.Request) {
-		if r.URL.String() != "https://api.ecr.eu-west-1.cloud.test/" || !strings.HasSuffix(r.Header.Get("Authorization"), signatureOf(r, "key", "eu-west-1")) {
-			http.Error(w, `{"__type":"InvalidSignatureException"}`, http.StatusBadRequest)
-			return
-		}
-		issued++
-		token := base64.StdEncoding.EncodeToString(fmt.Appendf(nil, "AWS:%d%s", issued, r.Header.Get("X-Amz-Security-Token")))
-		_, _ = fmt.Fprintf(w, `{"authorizationData":[{"authorizationToken":%q,"expiresAt":1.7E9}]}`, token)
-	})
-	repository, _ := name.NewRepository("123456789012.dkr.ecr.eu-west-1.cloud.test/app")
-	for _, tt := range [][3]string{{"ID", "key", "1"}, {"ID", "key\n", "2"}, {"ID", "key:session", "3session"}, {"AWS", "issued", "issued"}} {
-		auth, err := loginOf(t.Context(), api, repository, Request{Username: tt[0], Password: tt[1]})
-		if err != nil {
-			t.Fatal(err)
-		}
-		if got, _ := auth.Authorization(); got.Username != ecrUser || got.Password != tt[2] {
-			t.Errorf("%q: got %+v", tt, got)
-		}
-	}
-	if _, err := loginOf(t.Context(), api, repository, Request{Username: "ID", Password: "wrong"}); !errors.Is(err, errdefs.ErrDenied) {
-		t.Errorf("a wrong key: %v", err)
 	}
 }

@@ -10,6 +10,7 @@ import (
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/safedial"
+	"github.com/cloister-dev/cloister/internal/image/registry"
 )
 
 // TestRestrictedCallerDeniedLocalRegistry checks that a restricted caller can neither pull from nor push to a registry on this host.
@@ -17,7 +18,7 @@ func TestRestrictedCallerDeniedLocalRegistry(t *testing.T) {
 	asked := 0
 	host := serve(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { asked++; quietRegistry().ServeHTTP(w, r) }))
 	s := newStore(t, nil)
-	by := Restrictions{Restricted: true}
+	by := registry.Restrictions{Restricted: true}
 	if _, err := s.Build(t.Context(), Request{Sources: []string{host + "/app:1"}, Restrictions: by}, nil); !errors.Is(err, errdefs.ErrDenied) {
 		t.Errorf("pull: %v", err)
 	}
@@ -31,10 +32,9 @@ func TestRestrictedCallerDeniedLocalRegistry(t *testing.T) {
 	if asked > 0 {
 		t.Errorf("the registry received %d requests", asked)
 	}
-	open := newStore(t, func(cfg *Config) { cfg.Outbound = safedial.Rules{Allowed: []string{host}} })
 	own := serve(t, quietRegistry())
 	ref := push(t, own, "app:1", testImage(t))
-	open.cfg.Outbound.Allowed = append(open.cfg.Outbound.Allowed, own)
+	open := newStore(t, func(cfg *Config) { cfg.Registry.Outbound = safedial.Rules{Allowed: []string{host, own}} })
 	if _, err := open.Build(t.Context(), Request{Sources: []string{ref}, Restrictions: by}, nil); err != nil {
 		t.Errorf("allowed registry: %v", err)
 	}
@@ -54,7 +54,7 @@ func TestNoLoginIgnoresHostCredentials(t *testing.T) {
 	if _, err := s.Build(t.Context(), Request{Sources: []string{ref}}, nil); err != nil {
 		t.Errorf("with the host's credentials: %v", err)
 	}
-	if _, err := s.Build(t.Context(), Request{Sources: []string{ref}, Restrictions: Restrictions{NoLogin: true}}, nil); !errors.Is(err, errdefs.ErrDenied) {
+	if _, err := s.Build(t.Context(), Request{Sources: []string{ref}, Restrictions: registry.Restrictions{NoLogin: true}}, nil); !errors.Is(err, errdefs.ErrDenied) {
 		t.Errorf("with NoLogin: %v", err)
 	}
 }

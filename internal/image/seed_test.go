@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
+	"github.com/cloister-dev/cloister/internal/image/store"
 )
 
 // noise returns text without equal blocks.
@@ -22,13 +23,13 @@ func noise(seed byte, n int) string {
 }
 
 // onTop composes an image from a layer of name -> contents.
-func onTop(t *testing.T, s *Store, under Image, files ...string) Image {
+func onTop(t *testing.T, s *Store, under store.Image, files ...string) store.Image {
 	t.Helper()
 	return finalOnTop(t, s, "", under, files...)
 }
 
 // finalOnTop is onTop for the result of a project's build.
-func finalOnTop(t *testing.T, s *Store, project string, under Image, files ...string) Image {
+func finalOnTop(t *testing.T, s *Store, project string, under store.Image, files ...string) store.Image {
 	t.Helper()
 	r := s.NewRecorder()
 	defer closeTest(t, r)
@@ -54,13 +55,13 @@ func fetch(tb testing.TB, from, to *Store, digest string, limit int64) (moved in
 	im, err := to.Import(tb.Context(), digest)
 	check(err)
 	defer im.Close()
-	missing := []Range{{im.Have(), img.Bytes - im.Have()}}
+	missing := []store.Range{{Off: im.Have(), Bytes: img.Bytes - im.Have()}}
 	seed, err := im.Seed(tb.Context(), &img)
 	check(err)
 	if seed != "" {
 		var raw bytes.Buffer
 		check(from.WriteIndex(tb.Context(), digest, &raw))
-		index, err := ReadIndex(&raw, img.Bytes)
+		index, err := store.ReadIndex(&raw, img.Bytes)
 		check(err)
 		missing, err = im.Reuse(tb.Context(), seed, index)
 		check(err)
@@ -77,7 +78,7 @@ func fetch(tb testing.TB, from, to *Store, digest string, limit int64) (moved in
 	return moved + n, err
 }
 
-func mustFetch(tb testing.TB, from, to *Store, img Image) int64 {
+func mustFetch(tb testing.TB, from, to *Store, img store.Image) int64 {
 	tb.Helper()
 	moved, err := fetch(tb, from, to, img.Digest, img.Bytes)
 	if err = errors.Join(err, to.Verify(tb.Context(), img.Digest)); err != nil {
@@ -94,14 +95,14 @@ func TestImportReusesRelatedImage(t *testing.T) {
 	one, two := onTop(t, from, under, "a/task", "one"), onTop(t, from, under, "a/task", "two", "m/.wh.same1", "", "z/test", "two")
 	deep := onTop(t, from, onTop(t, from, one, "b/more", "more"), "c/most", "most")
 	for name, c := range map[string]struct {
-		have []Image
-		want Image
+		have []store.Image
+		want store.Image
 	}{
-		"its base":        {[]Image{under}, one},
-		"a sibling":       {[]Image{one}, two},
-		"a child":         {[]Image{two}, under},
-		"a distant child": {[]Image{deep}, two},
-		"the closest":     {[]Image{tiny, one}, two},
+		"its base":        {[]store.Image{under}, one},
+		"a sibling":       {[]store.Image{one}, two},
+		"a child":         {[]store.Image{two}, under},
+		"a distant child": {[]store.Image{deep}, two},
+		"the closest":     {[]store.Image{tiny, one}, two},
 	} {
 		to := newStore(t, nil)
 		for _, img := range c.have {
@@ -110,7 +111,12 @@ func TestImportReusesRelatedImage(t *testing.T) {
 		if moved := mustFetch(t, from, to, c.want); moved > small {
 			t.Errorf("with %s: %d of %d bytes were transferred", name, moved, c.want.Bytes)
 		}
-		assertNoPartial(t, to)
+		if left, err := os.ReadDir(filepath.Join(to.cfg.Dir, "partial")); err != nil || len(left) > 0 {
+			t.Errorf("with %s: partial images %v, %v", name, left, err)
+		}
+		im, err := to.Import(t.Context(), c.want.Digest) // fails if the last one is still in flight
+		must(t, err)
+		im.Close()
 	}
 }
 
@@ -118,7 +124,7 @@ func TestImportReusesImagePulledSeparately(t *testing.T) {
 	const size = 1 << 20
 	from, to, host := newStore(t, nil), newStore(t, nil), serve(t, quietRegistry())
 	common := gzipLayer(t, tarOf(t, "large", noise(1, size)))
-	pull := func(name string) Image {
+	pull := func(name string) store.Image {
 		ref := push(t, host, name, testImage(t, common, gzipLayer(t, tarOf(t, "a-task", name))))
 		built, err := from.Build(t.Context(), Request{Sources: []string{ref}}, nil)
 		if err != nil {
@@ -127,7 +133,7 @@ func TestImportReusesImagePulledSeparately(t *testing.T) {
 		return built.Image
 	}
 	mustFetch(t, from, to, pull("one"))
-	for _, img := range []Image{pull("two"), finalOnTop(t, from, "default", pull("three"), "tool", "git")} {
+	for _, img := range []store.Image{pull("two"), finalOnTop(t, from, "default", pull("three"), "tool", "git")} {
 		if moved := mustFetch(t, from, to, img); moved > size/8 {
 			t.Errorf("%d of %d bytes were transferred", moved, img.Bytes)
 		}
@@ -156,7 +162,7 @@ func TestImportWithSeedResumes(t *testing.T) {
 
 // TestImportSharesBlocks imports more than the disk could store without reflinks.
 func TestImportSharesBlocks(t *testing.T) {
-	const size = 32 << 20
+	const size, spareBytes = 32 << 20, 64 << 20 // an import leaves spareBytes free
 	from, to := newStore(t, nil), newStore(t, func(c *Config) { c.Dir = filepath.Join(reflinkDisk(t), "store") })
 	under := onTop(t, from, base(t, from), "large", noise(1, size))
 	img := onTop(t, from, under, "app/main.py", "print()")
@@ -179,48 +185,4 @@ func TestImportSharesBlocks(t *testing.T) {
 	if grown := usedBytes(t, to.cfg.Dir) - before; grown > size/8 {
 		t.Errorf("an image of %d bytes takes %d more", img.Bytes, grown)
 	}
-}
-
-func TestIndexSurvivesDamagedCache(t *testing.T) {
-	s := newStore(t, nil)
-	img := base(t, s)
-	dir, _ := s.dirOf(img.Digest)
-	var first, second bytes.Buffer
-	err := errors.Join(s.WriteIndex(t.Context(), img.Digest, &first), os.Truncate(filepath.Join(dir, indexFile), entryBytes+1),
-		s.WriteIndex(t.Context(), img.Digest, &second))
-	if err != nil || !bytes.Equal(first.Bytes(), second.Bytes()) {
-		t.Errorf("indexes of %d and %d bytes, %v; want equal ones", first.Len(), second.Len(), err)
-	}
-}
-
-// FuzzMatch checks that the ranges cover the rest of an image exactly, whatever index the source sends.
-func FuzzMatch(f *testing.F) {
-	entry := func(blocks, sum byte) []byte {
-		return append([]byte{0, 0, blocks << 4, 0}, bytes.Repeat([]byte{sum}, sumBytes)...)
-	}
-	f.Add(bytes.Join([][]byte{entry(1, 1), entry(2, 2), entry(1, 1)}, nil), bytes.Join([][]byte{entry(1, 1), entry(3, 2)}, nil), uint16(5))
-	f.Add(entry(4, 1), entry(0, 1), uint16(0))
-	f.Add(entry(5, 1), entry(4, 1), uint16(0))
-	f.Fuzz(func(t *testing.T, a, b []byte, from uint16) {
-		const size = 4 * chunkAlign
-		want, err := ReadIndex(bytes.NewReader(a), size)
-		seed, _ := ReadIndex(bytes.NewReader(b), size)
-		if err != nil {
-			return
-		}
-		at := int64(from) % size
-		for reused, missing := match(want, seed, at); len(reused)+len(missing) > 0; {
-			switch {
-			case len(missing) > 0 && missing[0].Off == at:
-				at, missing = at+missing[0].Bytes, missing[1:]
-			case len(reused) > 0 && reused[0].at == at && reused[0].Off+reused[0].Bytes <= size:
-				at, reused = at+reused[0].Bytes, reused[1:]
-			default:
-				t.Fatalf("nothing starts at %d: %v, %v", at, reused, missing)
-			}
-		}
-		if at != size {
-			t.Errorf("the ranges end at %d, want %d", at, size)
-		}
-	})
 }

@@ -75,20 +75,21 @@ func TestRecover(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	kept := filepath.Join(s.imageDir(), strings.TrimPrefix(img.Digest, "sha256:"))
+	kept := imageDir(s, img.Digest)
+	images := filepath.Dir(kept)
 	for _, made := range []string{
-		filepath.Join(s.tempDir(), "build-1", "root", "etc"), filepath.Join(s.tempDir(), "gone-2"),
-		filepath.Join(s.imageDir(), "not-a-digest"), filepath.Join(s.imageDir(), hex64()),
+		filepath.Join(s.TempDir(), "build-1", "root", "etc"), filepath.Join(s.TempDir(), "gone-2"),
+		filepath.Join(images, "not-a-digest"), filepath.Join(images, hex64()),
 	} {
 		if err := os.MkdirAll(made, 0o700); err != nil {
 			t.Fatal(err)
 		}
 	}
 	// A second image whose file is short.
-	short := filepath.Join(s.imageDir(), strings.Repeat("ab", 32))
-	record := strings.ReplaceAll(readAll(t, filepath.Join(kept, recordFile)), strings.TrimPrefix(img.Digest, "sha256:"), strings.Repeat("ab", 32))
-	if err := errors.Join(os.Mkdir(short, 0o700), os.WriteFile(filepath.Join(short, rootfsFile), []byte("x"), 0o600),
-		os.WriteFile(filepath.Join(short, recordFile), []byte(record), 0o600)); err != nil {
+	short := filepath.Join(images, strings.Repeat("ab", 32))
+	record := strings.ReplaceAll(readAll(t, filepath.Join(kept, "image.json")), strings.TrimPrefix(img.Digest, "sha256:"), strings.Repeat("ab", 32))
+	if err := errors.Join(os.Mkdir(short, 0o700), os.WriteFile(filepath.Join(short, "rootfs.erofs"), []byte("x"), 0o600),
+		os.WriteFile(filepath.Join(short, "image.json"), []byte(record), 0o600)); err != nil {
 		t.Fatal(err)
 	}
 	old, young := filepath.Join(s.debianDir(), newTree+"1"), filepath.Join(s.debianDir(), newTree+"2")
@@ -102,8 +103,8 @@ func TestRecover(t *testing.T) {
 	if trees, err := os.ReadDir(s.debianDir()); err != nil || len(trees) != 1 || trees[0].Name() != filepath.Base(young) {
 		t.Errorf("new trees after Recover: %v, %v; want only the recent one", trees, err)
 	}
-	left, err := os.ReadDir(s.imageDir())
-	if err != nil || len(left) != 1 || filepath.Join(s.imageDir(), left[0].Name()) != kept {
+	left, err := os.ReadDir(images)
+	if err != nil || len(left) != 1 || filepath.Join(images, left[0].Name()) != kept {
 		t.Errorf("images after Recover: %v, %v", left, err)
 	}
 }

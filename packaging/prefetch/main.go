@@ -21,6 +21,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/daemon/config"
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/sentry"
 	"github.com/cloister-dev/cloister/internal/image"
+	"github.com/cloister-dev/cloister/internal/image/registry"
 )
 
 func main() {
@@ -74,7 +75,7 @@ func prefetch(ctx context.Context, args, environ []string) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(work)) }()
-	store, err := image.New(image.Config{Dir: work, CacheDir: cfg.CacheDir, ResponseTimeout: cfg.RegistryTimeout})
+	store, err := image.New(image.Config{Dir: work, CacheDir: cfg.CacheDir, Registry: registry.Config{ResponseTimeout: cfg.RegistryTimeout}})
 	if err != nil {
 		return err
 	}

@@ -16,7 +16,7 @@ import (
 
 	"github.com/cloister-dev/cloister/client"
 	"github.com/cloister-dev/cloister/internal/daemon/config"
-	"github.com/cloister-dev/cloister/internal/image"
+	"github.com/cloister-dev/cloister/internal/image/store"
 	"github.com/cloister-dev/cloister/internal/node/loopfs"
 	"github.com/cloister-dev/cloister/test/harness"
 )
@@ -151,7 +151,7 @@ func checkImages(m *harness.Machine) error {
 	records, _ := filepath.Glob(filepath.Join(m.DataDir(), "node", "images", "images", "*", "image.json"))
 	for _, name := range records {
 		text, _ := os.ReadFile(name)
-		if im, err := image.ParseRecord(text); err == nil && im.Base != "" {
+		if im, err := store.ParseRecord(text); err == nil && im.Base != "" {
 			return fmt.Errorf("%s has the image %s of a deleted template", m.Name, im.Digest)
 		}
 	}

@@ -6,7 +6,7 @@ import (
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
-	"github.com/cloister-dev/cloister/internal/image"
+	"github.com/cloister-dev/cloister/internal/image/store"
 	agentv1 "github.com/cloister-dev/cloister/internal/rpc/gen/agent/v1"
 	"github.com/cloister-dev/cloister/internal/rpc/wire"
 )
@@ -14,7 +14,7 @@ import (
 // RemoveTemplate drops a template's reference to an image. The image is deleted once no other template, sandbox or checkpoint needs it.
 func (a *Agent) RemoveTemplate(ctx context.Context, req *agentv1.RemoveTemplateRequest) (*agentv1.RemoveTemplateResponse, error) {
 	template, digest := types.TemplateID(req.GetTemplateId()), req.GetImageDigest()
-	if !image.IsDigest(digest) {
+	if !store.IsDigest(digest) {
 		return nil, wire.ToConnectError(errdefs.Invalidf("image digest %.80q: expected sha256: and 64 hex digits", digest))
 	}
 	removed, err := a.artifacts.ReleaseImage(ctx, template, digest)

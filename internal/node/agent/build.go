@@ -10,7 +10,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/engine"
-	"github.com/cloister-dev/cloister/internal/image"
+	"github.com/cloister-dev/cloister/internal/image/store"
 	"github.com/cloister-dev/cloister/internal/lib/diskclaim"
 	"github.com/cloister-dev/cloister/internal/lib/retry"
 	"github.com/cloister-dev/cloister/internal/node/builder"
@@ -39,7 +39,7 @@ func (h buildHost) Go(work func(context.Context)) bool {
 func (h buildHost) Released() { h.wakeReconciler() }
 
 // Built records a template's new image, and marks the warm pools of its earlier images as stale.
-func (h buildHost) Built(ctx context.Context, template types.TemplateID, im image.Image, source string) error {
+func (h buildHost) Built(ctx context.Context, template types.TemplateID, im store.Image, source string) error {
 	err := h.artifacts.KeepImage(ctx, journal.Image{Digest: im.Digest, TemplateID: template, Bytes: im.Bytes, Source: source, BuiltAt: now()})
 	if err != nil {
 		return err
@@ -49,7 +49,7 @@ func (h buildHost) Built(ctx context.Context, template types.TemplateID, im imag
 }
 
 // Spare records an image that no template uses yet. If the process exits during the build, the next process deletes the image.
-func (h buildHost) Spare(ctx context.Context, im image.Image) error {
+func (h buildHost) Spare(ctx context.Context, im store.Image) error {
 	return h.artifacts.RecordImage(ctx, &im, "")
 }
 

@@ -22,6 +22,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/engine/fake"
 	"github.com/cloister-dev/cloister/internal/image"
+	"github.com/cloister-dev/cloister/internal/image/store"
 	"github.com/cloister-dev/cloister/internal/image/tree"
 	"github.com/cloister-dev/cloister/internal/lib/diskclaim"
 	agentv1 "github.com/cloister-dev/cloister/internal/rpc/gen/agent/v1"
@@ -57,7 +58,7 @@ func (f *fakeImages) layers(tb testing.TB) *fakeImages {
 	return f
 }
 
-func (f *fakeImages) Get(_ context.Context, digest string) (image.Image, error) {
+func (f *fakeImages) Get(_ context.Context, digest string) (store.Image, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	im, ok := f.have[digest]
@@ -67,7 +68,7 @@ func (f *fakeImages) Get(_ context.Context, digest string) (image.Image, error) 
 	return im, nil
 }
 
-func (f *fakeImages) Compose(_ context.Context, base string, layers []string, _ func(image.Progress)) (image.Image, error) {
+func (f *fakeImages) Compose(_ context.Context, base string, layers []string, _ func(image.Progress)) (store.Image, error) {
 	name := base + " " + strings.Join(layers, " ")
 	f.mu.Lock()
 	f.composed = append(f.composed, name)
@@ -75,7 +76,7 @@ func (f *fakeImages) Compose(_ context.Context, base string, layers []string, _ 
 	return f.add(name), nil
 }
 
-func (f *fakeImages) ComposeFinal(ctx context.Context, base string, layers []string, _ string, report func(image.Progress)) (image.Image, error) {
+func (f *fakeImages) ComposeFinal(ctx context.Context, base string, layers []string, _ string, report func(image.Progress)) (store.Image, error) {
 	if len(layers) == 0 {
 		return f.Get(ctx, base)
 	}

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/cloister-dev/cloister/internal/core/types"
-	"github.com/cloister-dev/cloister/internal/image"
+	"github.com/cloister-dev/cloister/internal/image/store"
 	"github.com/cloister-dev/cloister/internal/node/builder"
 	"github.com/cloister-dev/cloister/internal/node/checkpoint"
 	"github.com/cloister-dev/cloister/internal/node/guestnet"
@@ -53,7 +53,7 @@ type networks interface {
 type images interface {
 	Path(digest string) (string, error)
 	Remove(ctx context.Context, digest string) error
-	List(ctx context.Context) ([]image.Image, error)
+	List(ctx context.Context) ([]store.Image, error)
 	imageUpkeep
 	imageUse
 	transfer.Images

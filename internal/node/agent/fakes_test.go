@@ -17,6 +17,8 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/image"
+	imageregistry "github.com/cloister-dev/cloister/internal/image/registry"
+	"github.com/cloister-dev/cloister/internal/image/store"
 	"github.com/cloister-dev/cloister/internal/node/guestnet"
 	agentv1 "github.com/cloister-dev/cloister/internal/rpc/gen/agent/v1"
 	nodev1 "github.com/cloister-dev/cloister/internal/rpc/gen/node/v1"
@@ -156,15 +158,15 @@ func (f *fakeNet) Sweep(context.Context) error {
 // fakeImages has images by name.
 type fakeImages struct {
 	mu    sync.Mutex
-	have  map[string]image.Image
+	have  map[string]store.Image
 	build func(ctx context.Context, r image.Request, progress func(image.Progress)) (image.Built, error)
 	fakeComposer
 }
 
-func (f *fakeImages) add(name string) image.Image {
+func (f *fakeImages) add(name string) store.Image {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	im := image.Image{Digest: digestOf(name), Bytes: 100 * mib}
+	im := store.Image{Digest: digestOf(name), Bytes: 100 * mib}
 	f.have[im.Digest] = im
 	return im
 }
@@ -212,7 +214,7 @@ func (f *fakeImages) Remove(_ context.Context, digest string) error {
 	return nil
 }
 
-func (f *fakeImages) List(context.Context) ([]image.Image, error) {
+func (f *fakeImages) List(context.Context) ([]store.Image, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return slices.Collect(maps.Values(f.have)), nil
@@ -367,6 +369,6 @@ func (*fakeImages) HasLayer(types.Project, string, string) bool { return false }
 func (*fakeImages) HasReflinks() bool                           { return false }
 func (*fakeImages) FreePulled(context.Context)                  {}
 
-func (*fakeImages) Resolve(context.Context, image.Request, bool) (image.Resolved, error) {
-	return image.Resolved{}, errdefs.Unsupportedf("the fake has no registry")
+func (*fakeImages) Resolve(context.Context, image.Request, bool) (imageregistry.Resolved, error) {
+	return imageregistry.Resolved{}, errdefs.Unsupportedf("the fake has no registry")
 }

@@ -5,7 +5,7 @@ import (
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
-	"github.com/cloister-dev/cloister/internal/image"
+	"github.com/cloister-dev/cloister/internal/image/store"
 	"github.com/cloister-dev/cloister/internal/node/checkpoint"
 	"github.com/cloister-dev/cloister/internal/node/transfer"
 	agentv1 "github.com/cloister-dev/cloister/internal/rpc/gen/agent/v1"
@@ -62,7 +62,7 @@ func (a *Agent) Fetch(ctx context.Context, req *agentv1.FetchRequest) (*agentv1.
 // fetchTemplate downloads the image of a template.
 func (a *Agent) fetchTemplate(ctx context.Context, req *agentv1.FetchRequest, from transfer.Sources) (*agentv1.FetchResponse, error) {
 	digest, template := req.GetImageDigest(), types.TemplateID(req.GetTemplateId())
-	if !image.IsDigest(digest) {
+	if !store.IsDigest(digest) {
 		return nil, errdefs.Invalidf("image digest %.80q: expected sha256: and 64 hex digits", digest)
 	}
 	moved, err := a.artifacts.Transfers.Image(ctx, digest, template, from)

@@ -15,6 +15,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/image"
+	"github.com/cloister-dev/cloister/internal/image/store"
 	"github.com/cloister-dev/cloister/internal/node/journal"
 	"github.com/cloister-dev/cloister/internal/node/transfer"
 	agentv1 "github.com/cloister-dev/cloister/internal/rpc/gen/agent/v1"
@@ -22,11 +23,11 @@ import (
 )
 
 // The fake's images are only names. Images that are transferred between nodes are in realImages.
-func (f *fakeImages) Open(_ context.Context, digest string) (image.Image, *os.File, error) {
-	return image.Image{}, nil, errdefs.NotFoundf("image %s has no file", digest)
+func (f *fakeImages) Open(_ context.Context, digest string) (store.Image, *os.File, error) {
+	return store.Image{}, nil, errdefs.NotFoundf("image %s has no file", digest)
 }
 
-func (f *fakeImages) Import(_ context.Context, digest string) (*image.Import, error) {
+func (f *fakeImages) Import(_ context.Context, digest string) (*store.Import, error) {
 	return nil, errdefs.Unsupportedf("image %s cannot be got", digest)
 }
 
@@ -50,11 +51,11 @@ type realImages struct {
 	store *image.Store
 }
 
-func (r realImages) Open(ctx context.Context, digest string) (image.Image, *os.File, error) {
+func (r realImages) Open(ctx context.Context, digest string) (store.Image, *os.File, error) {
 	return r.store.Open(ctx, digest)
 }
 
-func (r realImages) Import(ctx context.Context, digest string) (*image.Import, error) {
+func (r realImages) Import(ctx context.Context, digest string) (*store.Import, error) {
 	return r.store.Import(ctx, digest)
 }
 
@@ -64,7 +65,7 @@ func (r realImages) WriteIndex(ctx context.Context, digest string, w io.Writer) 
 
 func (r realImages) SweepPartial(ctx context.Context) error { return r.store.SweepPartial(ctx) }
 
-func (r realImages) Get(ctx context.Context, digest string) (image.Image, error) {
+func (r realImages) Get(ctx context.Context, digest string) (store.Image, error) {
 	if im, err := r.store.Get(ctx, digest); err == nil {
 		return im, nil
 	}
@@ -78,7 +79,7 @@ func (r realImages) Path(digest string) (string, error) {
 	return r.fakeImages.Path(digest)
 }
 
-func (r realImages) List(ctx context.Context) ([]image.Image, error) {
+func (r realImages) List(ctx context.Context) ([]store.Image, error) {
 	all, err := r.store.List(ctx)
 	if err != nil {
 		return nil, err
@@ -97,16 +98,16 @@ func (r realImages) Remove(ctx context.Context, digest string) error {
 // realImages gives a host images with contents, and optionally creates one.
 func (m *testHost) realImages(content string) (digest string) {
 	m.t.Helper()
-	store, err := image.New(image.Config{Dir: filepath.Join(m.dir, "images")})
+	s, err := image.New(image.Config{Dir: filepath.Join(m.dir, "images")})
 	m.check(err)
-	m.check(store.Recover(m.t.Context()))
-	m.files = func(f *fakeImages) images { return realImages{f, store} }
+	m.check(s.Recover(m.t.Context()))
+	m.files = func(f *fakeImages) images { return realImages{f, s} }
 	if content == "" {
 		return ""
 	}
 	dir := m.t.TempDir()
 	m.check(os.WriteFile(filepath.Join(dir, "content"), []byte(content), 0o600))
-	im, err := store.Build(m.t.Context(), image.Request{Sources: []string{"dir:" + dir}}, nil)
+	im, err := s.Build(m.t.Context(), image.Request{Sources: []string{"dir:" + dir}}, nil)
 	m.check(err)
 	return im.Digest
 }

@@ -8,7 +8,7 @@ import (
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
-	"github.com/cloister-dev/cloister/internal/image"
+	"github.com/cloister-dev/cloister/internal/image/store"
 	"github.com/cloister-dev/cloister/internal/node/checkpoint"
 	"github.com/cloister-dev/cloister/internal/node/journal"
 	agentv1 "github.com/cloister-dev/cloister/internal/rpc/gen/agent/v1"
@@ -81,7 +81,7 @@ func checkReceived(r *journal.Record, was int64, c *agentv1.Checkpoint) error {
 		}
 	}
 	switch size := r.Resources; {
-	case !image.IsDigest(r.ImageDigest):
+	case !store.IsDigest(r.ImageDigest):
 		return errdefs.Invalidf("image digest %.80q of sandbox %s: expected sha256: and 64 hex digits", r.ImageDigest, r.ID)
 	case size.MilliCPU <= 0 || size.MemoryBytes <= 0 || size.DiskBytes <= 0 || r.PausedBytes < 0:
 		return errdefs.Invalidf("sandbox %s: resources %+v, checkpoint of %d bytes: each must be above zero", r.ID, size, r.PausedBytes)

@@ -30,7 +30,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/engine"
 	"github.com/cloister-dev/cloister/internal/engine/fake"
-	"github.com/cloister-dev/cloister/internal/image"
+	"github.com/cloister-dev/cloister/internal/image/store"
 	"github.com/cloister-dev/cloister/internal/node/checkpoint"
 	"github.com/cloister-dev/cloister/internal/node/journal"
 	"github.com/cloister-dev/cloister/internal/node/transfer"
@@ -99,7 +99,7 @@ type testHost struct {
 func newTestHost(tb testing.TB) *testHost {
 	tb.Helper()
 	m := &testHost{
-		t: tb, dir: tb.TempDir(), host: fake.NewHost(), net: newFakeNet(), images: &fakeImages{have: map[string]image.Image{}},
+		t: tb, dir: tb.TempDir(), host: fake.NewHost(), net: newFakeNet(), images: &fakeImages{have: map[string]store.Image{}},
 		server: &fakeServer{secret: []byte("0123456789abcdef0123456789abcdef")}, inits: map[types.SandboxID]initBody{},
 		opt:    journal.Options{Capacity: times(small(), 100), NoReserve: true, OnPut: func(r *journal.Record) { checkRecord(tb, r) }},
 		engine: func(e engine.Engine) engine.Engine { return e }, saves: func(c checkpoints) checkpoints { return c },
@@ -145,7 +145,7 @@ func (m *testHost) load() *node {
 		m.t.Fatal(err)
 	}
 	m.net.restart()
-	store, err := checkpoint.New(filepath.Join(m.dir, "snapshots"), nil)
+	saves, err := checkpoint.New(filepath.Join(m.dir, "snapshots"), nil)
 	if err != nil {
 		m.t.Fatal(err)
 	}
@@ -159,7 +159,7 @@ func (m *testHost) load() *node {
 	}
 	a, err := New(m.cfg, Deps{
 		Local: local, RememberSecret: m.remember, MemberOf: rpclink.MemberFrom,
-		Journal: j, Engine: m.engine(fake.New(m.host)), Network: m.network(m.net), Images: m.files(m.images), Peers: others, Bucket: m.bucket, Snapshots: m.saves(store), Server: m.server,
+		Journal: j, Engine: m.engine(fake.New(m.host)), Network: m.network(m.net), Images: m.files(m.images), Peers: others, Bucket: m.bucket, Snapshots: m.saves(saves), Server: m.server,
 		Dial: m.dial, Registerer: prometheus.NewRegistry(), Logger: m.logger, Sentries: m.sentries, VMs: m.vms, CPU: m.cpu,
 	})
 	if err != nil {

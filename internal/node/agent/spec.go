@@ -8,7 +8,7 @@ import (
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
-	"github.com/cloister-dev/cloister/internal/image"
+	"github.com/cloister-dev/cloister/internal/image/store"
 	"github.com/cloister-dev/cloister/internal/node/checkpoint"
 	"github.com/cloister-dev/cloister/internal/node/transfer"
 	agentv1 "github.com/cloister-dev/cloister/internal/rpc/gen/agent/v1"
@@ -84,7 +84,7 @@ func fromWireCreate(r *agentv1.CreateRequest) (*createSpec, error) {
 	if err := o.egress.Check(); err != nil {
 		return nil, err
 	}
-	if !image.IsDigest(o.pool.Digest) {
+	if !store.IsDigest(o.pool.Digest) {
 		return nil, errdefs.Invalidf("image digest %.80q: expected sha256: and 64 hex digits; is the template built?", o.pool.Digest)
 	}
 	if s := o.pool.Size; s.MilliCPU <= 0 || s.MemoryBytes <= 0 || s.DiskBytes <= 0 {

@@ -10,7 +10,7 @@ import (
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
-	"github.com/cloister-dev/cloister/internal/image"
+	"github.com/cloister-dev/cloister/internal/image/store"
 	"github.com/cloister-dev/cloister/internal/lib/retry"
 	"github.com/cloister-dev/cloister/internal/node/journal"
 	"github.com/cloister-dev/cloister/internal/node/reconcile"
@@ -122,7 +122,7 @@ func (t *Tracker) FetchMissing(ctx context.Context, template types.TemplateID, d
 }
 
 // RecordImage records a local image as needed by a template. Without a template, the image stays only while it is in use.
-func (t *Tracker) RecordImage(ctx context.Context, im *image.Image, template types.TemplateID) error {
+func (t *Tracker) RecordImage(ctx context.Context, im *store.Image, template types.TemplateID) error {
 	t.cfg.Images.MarkUsed(im.Digest)
 	known, err := t.cfg.Journal.Images(ctx)
 	if err != nil {

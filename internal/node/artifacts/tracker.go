@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/cloister-dev/cloister/internal/core/types"
-	"github.com/cloister-dev/cloister/internal/image"
+	"github.com/cloister-dev/cloister/internal/image/store"
 	"github.com/cloister-dev/cloister/internal/node/builder"
 	"github.com/cloister-dev/cloister/internal/node/checkpoint"
 	"github.com/cloister-dev/cloister/internal/node/journal"
@@ -25,9 +25,9 @@ type sandboxes interface {
 }
 
 type images interface {
-	Get(ctx context.Context, digest string) (image.Image, error)
+	Get(ctx context.Context, digest string) (store.Image, error)
 	Path(digest string) (string, error)
-	List(ctx context.Context) ([]image.Image, error)
+	List(ctx context.Context) ([]store.Image, error)
 	Remove(ctx context.Context, digest string) error
 	Recover(ctx context.Context) error
 	MarkUsed(digest string)

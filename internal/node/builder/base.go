@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/cloister-dev/cloister/internal/image"
+	"github.com/cloister-dev/cloister/internal/image/store"
 )
 
 const (
@@ -106,7 +107,7 @@ func (b *Builder) fetchBase(ctx context.Context, bd *build, o *buildSpec) (image
 }
 
 // pin pins an image until the build finishes. The image is then deleted unless a template uses it.
-func (b *Builder) pin(ctx context.Context, o *buildSpec, im *image.Image) error {
+func (b *Builder) pin(ctx context.Context, o *buildSpec, im *store.Image) error {
 	b.holds.Hold(im.Digest)
 	o.held = append(o.held, im.Digest)
 	if im.Digest == o.base {

@@ -5,17 +5,19 @@ import (
 	"time"
 
 	"github.com/cloister-dev/cloister/internal/image"
+	"github.com/cloister-dev/cloister/internal/image/registry"
+	"github.com/cloister-dev/cloister/internal/image/store"
 )
 
 // TestBaseCacheIsPerCaller checks that a cached base image is not reused by a caller who may not pull it.
 func TestBaseCacheIsPerCaller(t *testing.T) {
-	request := func(project string, asker image.Restrictions) *buildSpec {
+	request := func(project string, asker registry.Restrictions) *buildSpec {
 		return &buildSpec{cache: project, image: image.Request{Sources: []string{"registry.internal/private:1"}, Restrictions: asker}}
 	}
-	tenant := image.Restrictions{Restricted: true, NoLogin: true}
+	tenant := registry.Restrictions{Restricted: true, NoLogin: true}
 	seen := map[string]string{}
 	for name, o := range map[string]*buildSpec{
-		"root": request("", image.Restrictions{}), "administrator": request("", image.Restrictions{NoLogin: true}),
+		"root": request("", registry.Restrictions{}), "administrator": request("", registry.Restrictions{NoLogin: true}),
 		"key of default": request("", tenant), "key of another project": request("course", tenant),
 	} {
 		key := baseKey(o)
@@ -32,7 +34,7 @@ func TestBaseCacheIsPerCaller(t *testing.T) {
 func TestBasesAreUnpinned(t *testing.T) {
 	b := New(Config{}, Deps{Holds: &Holds{}})
 	for digest, age := range map[string]time.Duration{"expired": baseTTL, "fresh": time.Hour} {
-		b.setBase(digest, cachedBase{Built: image.Built{Image: image.Image{Digest: digest}}, at: time.Now().Add(-age)})
+		b.setBase(digest, cachedBase{Built: image.Built{Image: store.Image{Digest: digest}}, at: time.Now().Add(-age)})
 	}
 	for _, full := range []bool{false, true} {
 		if b.ReleaseBases(func() bool { return full }); b.holds.Held("expired") || b.holds.Held("fresh") == full {

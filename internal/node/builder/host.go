@@ -6,6 +6,8 @@ import (
 
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/image"
+	"github.com/cloister-dev/cloister/internal/image/registry"
+	"github.com/cloister-dev/cloister/internal/image/store"
 	"github.com/cloister-dev/cloister/internal/image/tree"
 	agentv1 "github.com/cloister-dev/cloister/internal/rpc/gen/agent/v1"
 )
@@ -19,9 +21,9 @@ type Host interface {
 	// Open starts a sandbox that is not reported to servers.
 	Open(ctx context.Context, o SandboxSpec) (Sandbox, error)
 	// Built records a template's new image.
-	Built(ctx context.Context, template types.TemplateID, im image.Image, source string) error
+	Built(ctx context.Context, template types.TemplateID, im store.Image, source string) error
 	// Spare records an image that no template uses. It is deleted once it is unpinned.
-	Spare(ctx context.Context, im image.Image) error
+	Spare(ctx context.Context, im store.Image) error
 	// Released is called after builds have unpinned images.
 	Released()
 	checkpoints
@@ -70,9 +72,9 @@ type Sandbox interface {
 // Images composes images from layers, and caches the layer of each step.
 type Images interface {
 	Build(ctx context.Context, r image.Request, progress func(image.Progress)) (image.Built, error)
-	Get(ctx context.Context, digest string) (image.Image, error)
-	Compose(ctx context.Context, base string, layers []string, progress func(image.Progress)) (image.Image, error)
-	ComposeFinal(ctx context.Context, base string, layers []string, project string, progress func(image.Progress)) (image.Image, error)
+	Get(ctx context.Context, digest string) (store.Image, error)
+	Compose(ctx context.Context, base string, layers []string, progress func(image.Progress)) (store.Image, error)
+	ComposeFinal(ctx context.Context, base string, layers []string, project string, progress func(image.Progress)) (store.Image, error)
 	Prune(ctx context.Context, inUse []string) error
 	Push(ctx context.Context, r image.PushRequest, progress func(image.Progress)) error
 	describer
@@ -84,8 +86,8 @@ type describer interface {
 	Inspect(ctx context.Context, digest string, read func(*tree.Tree) error) error
 	InspectLayers(ctx context.Context, layers []string, read func(*tree.Tree) error) error
 	Describe(ctx context.Context, r image.Request) (image.Built, error)
-	Resolve(ctx context.Context, r image.Request, withLayers bool) (image.Resolved, error)
-	HasLayer(project types.Project, registry, digest string) bool
+	Resolve(ctx context.Context, r image.Request, withLayers bool) (registry.Resolved, error)
+	HasLayer(project types.Project, host, digest string) bool
 	HasReflinks() bool
 	Recorded(ctx context.Context, digest string) (image.Built, error)
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/image"
 	"github.com/cloister-dev/cloister/internal/image/recipe"
+	"github.com/cloister-dev/cloister/internal/image/store"
 	agentv1 "github.com/cloister-dev/cloister/internal/rpc/gen/agent/v1"
 	"github.com/cloister-dev/cloister/internal/rpc/wire"
 )
@@ -28,7 +29,7 @@ const maxLogText = 8 << 10
 
 // buildResult is the result of a build.
 type buildResult struct {
-	image      image.Image
+	image      store.Image
 	config     *agentv1.ImageConfig
 	guest      types.GuestSettings
 	checkpoint *agentv1.Checkpoint // nil without a start command
@@ -270,6 +271,6 @@ func (b *build) since(from, limit int) (resp *agentv1.GetBuildResponse, hasNew b
 }
 
 // templateReady returns the final message of a successful build.
-func templateReady(im *image.Image) string {
+func templateReady(im *store.Image) string {
 	return fmt.Sprintf("the template is ready: %d MiB", im.Bytes>>20)
 }

@@ -7,6 +7,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/image"
+	"github.com/cloister-dev/cloister/internal/image/store"
 	"github.com/cloister-dev/cloister/internal/node/checkpoint"
 	agentv1 "github.com/cloister-dev/cloister/internal/rpc/gen/agent/v1"
 	"github.com/cloister-dev/cloister/internal/rpc/wire"
@@ -17,7 +18,7 @@ func (b *Builder) Push(_ context.Context, req *agentv1.PushRequest) (*agentv1.Pu
 	switch id, digest, to := req.GetBuildId(), req.GetImageDigest(), req.GetDestination(); {
 	case checkpoint.CheckID(id) != nil:
 		return nil, wire.ToConnectError(errdefs.Invalidf("build id %.80q: expected 1 to 64 characters of a-z, 0-9 and '-'", id))
-	case !image.IsDigest(digest):
+	case !store.IsDigest(digest):
 		return nil, wire.ToConnectError(errdefs.Invalidf("image digest %.80q: expected sha256: and 64 hex digits", digest))
 	case to == "" || len(to) > maxSourceBytes:
 		return nil, wire.ToConnectError(errdefs.Invalidf("destination of %d bytes: expected 1 to %d", len(to), maxSourceBytes))
@@ -44,7 +45,7 @@ func (b *Builder) Push(_ context.Context, req *agentv1.PushRequest) (*agentv1.Pu
 			return buildResult{}, err
 		}
 		b.log.InfoContext(ctx, "push done", slog.String("build_id", bd.id), slog.String("image", r.Digest))
-		return buildResult{image: image.Image{Digest: r.Digest}, guest: g, done: "pushed to " + r.Destination}, nil
+		return buildResult{image: store.Image{Digest: r.Digest}, guest: g, done: "pushed to " + r.Destination}, nil
 	})
 	if err != nil {
 		return nil, wire.ToConnectError(err)

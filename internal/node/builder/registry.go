@@ -11,6 +11,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/image"
 	"github.com/cloister-dev/cloister/internal/image/imagename"
+	"github.com/cloister-dev/cloister/internal/image/store"
 	agentv1 "github.com/cloister-dev/cloister/internal/rpc/gen/agent/v1"
 	"github.com/cloister-dev/cloister/internal/rpc/wire"
 )
@@ -53,7 +54,7 @@ func (b *Builder) EstimatePull(_ context.Context, req *agentv1.EstimatePullReque
 }
 
 // layersOf returns the layers that an image was built from. It returns none if they do not include its base.
-func layersOf(im *image.Image) (out []*agentv1.ImageLayer) {
+func layersOf(im *store.Image) (out []*agentv1.ImageLayer) {
 	if len(im.Pulled) == 0 {
 		return nil
 	}

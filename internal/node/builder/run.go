@@ -17,6 +17,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/image"
 	"github.com/cloister-dev/cloister/internal/image/recipe"
 	"github.com/cloister-dev/cloister/internal/image/services"
+	"github.com/cloister-dev/cloister/internal/image/store"
 	"github.com/cloister-dev/cloister/internal/image/tree"
 	agentv1 "github.com/cloister-dev/cloister/internal/rpc/gen/agent/v1"
 	"github.com/cloister-dev/cloister/internal/rpc/gen/envd/filesystem"
@@ -116,7 +117,7 @@ func (o *buildSpec) adopt(labels map[string]string) error {
 }
 
 // result returns the build's result for an image.
-func (r *run) result(im image.Image) buildResult {
+func (r *run) result(im store.Image) buildResult {
 	guest := r.buildOnly.strip(r.guest)
 	guest.OwnHome = true
 	if r.spec.base == "" && im.Digest != r.base.Digest { // the pulled base survives only in the result
@@ -146,7 +147,7 @@ type run struct {
 	*Builder
 	bd   *build
 	spec *buildSpec
-	base image.Image
+	base store.Image
 	// config is the base image's configuration. Steps do not change it.
 	config   *agentv1.ImageConfig
 	guest    types.GuestSettings    // the current settings
@@ -313,7 +314,7 @@ func (r *run) exitCause(ctx context.Context, err error) error {
 }
 
 // compose returns the image of the base with layers on top.
-func (r *run) compose(ctx context.Context, layers []string) (im image.Image, err error) {
+func (r *run) compose(ctx context.Context, layers []string) (im store.Image, err error) {
 	if len(layers) == 0 && (!r.final || r.spec.base == "") { // the image of a template may have an older agent
 		return r.base, nil
 	}

@@ -8,10 +8,11 @@ import (
 	"testing"
 
 	"github.com/cloister-dev/cloister/internal/image"
+	"github.com/cloister-dev/cloister/internal/image/registry"
 )
 
 func TestLoginStaysWithItsRegistry(t *testing.T) {
-	base := image.Request{Sources: []string{"docker://a.test/app"}, Password: "secret", Restrictions: image.Restrictions{Restricted: true}}
+	base := image.Request{Sources: []string{"docker://a.test/app"}, Password: "secret", Restrictions: registry.Restrictions{Restricted: true}}
 	for sources, want := range map[string]string{"docker://a.test/tools": "secret", "docker://golang": "", "a.test/x b.test/x": ""} {
 		if got := stageRequest(base, strings.Fields(sources)); got.Password != want || !got.Restricted {
 			t.Errorf("%s: got %+v", sources, got)

@@ -6,23 +6,23 @@ import (
 	"io"
 	"strings"
 
-	"github.com/cloister-dev/cloister/internal/image"
+	"github.com/cloister-dev/cloister/internal/image/store"
 )
 
 // maxGap is the largest gap between two ranges that is read and discarded, which is faster than a new request.
 const maxGap = 1 << 20
 
 // record returns an image's record and its directory.
-func (b *bucketOrigin) record(ctx context.Context, digest string) (*image.Image, string, error) {
+func (b *bucketOrigin) record(ctx context.Context, digest string) (*store.Image, string, error) {
 	dir, err := b.imageDir(ctx, digest)
 	if err != nil {
 		return nil, "", err
 	}
-	raw, err := b.document(ctx, digest, dir+bucketRecord, image.MaxRecord)
+	raw, err := b.document(ctx, digest, dir+bucketRecord, store.MaxRecord)
 	if err != nil {
 		return nil, "", err
 	}
-	im, err := image.ParseRecord(raw)
+	im, err := store.ParseRecord(raw)
 	return &im, dir, err
 }
 
@@ -35,7 +35,7 @@ func (b *bucketOrigin) imageObject(ctx context.Context, digest, name string, fro
 	return newStallReader(ctx, b, body), nil
 }
 
-func (b *bucketOrigin) openImage(ctx context.Context, digest string, from int64) (*image.Image, io.ReadCloser, error) {
+func (b *bucketOrigin) openImage(ctx context.Context, digest string, from int64) (*store.Image, io.ReadCloser, error) {
 	im, dir, err := b.record(ctx, digest)
 	if err != nil {
 		return nil, nil, err
@@ -47,7 +47,7 @@ func (b *bucketOrigin) openImage(ctx context.Context, digest string, from int64)
 	return im, body, err
 }
 
-func (b *bucketOrigin) openIndex(ctx context.Context, digest string) (*image.Image, io.ReadCloser, error) {
+func (b *bucketOrigin) openIndex(ctx context.Context, digest string) (*store.Image, io.ReadCloser, error) {
 	im, dir, err := b.record(ctx, digest)
 	if err != nil {
 		return nil, nil, err
@@ -56,7 +56,7 @@ func (b *bucketOrigin) openIndex(ctx context.Context, digest string) (*image.Ima
 	return im, body, err
 }
 
-func (b *bucketOrigin) openRanges(ctx context.Context, digest string, ranges []image.Range) (io.ReadCloser, error) {
+func (b *bucketOrigin) openRanges(ctx context.Context, digest string, ranges []store.Range) (io.ReadCloser, error) {
 	dir, err := b.imageDir(ctx, digest)
 	if err != nil {
 		return nil, err
@@ -68,7 +68,7 @@ func (b *bucketOrigin) openRanges(ctx context.Context, digest string, ranges []i
 
 // rangeReader concatenates ranges of an object. at is the offset of body.
 type rangeReader struct {
-	ranges []image.Range
+	ranges []store.Range
 	open   func(from int64) (io.ReadCloser, error)
 	body   io.ReadCloser
 	at     int64
@@ -108,7 +108,7 @@ func (r *rangeReader) Close() error {
 // storeImage writes an image to the bucket, unless it exists.
 func (t *Transfers) storeImage(ctx context.Context, b *bucketOrigin, digest string) (moved int64, err error) {
 	dir := b.sharedImageDir(digest, b.aliased)
-	_, err = b.document(ctx, digest, dir+bucketRecord, image.MaxRecord)
+	_, err = b.document(ctx, digest, dir+bucketRecord, store.MaxRecord)
 	if err == nil || !isNotFound(err) {
 		return 0, err
 	}

@@ -11,7 +11,7 @@ import (
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
-	"github.com/cloister-dev/cloister/internal/image"
+	"github.com/cloister-dev/cloister/internal/image/store"
 )
 
 // Image fetches an image and returns the bytes transferred, which is 0 if the node had it. It records the image as needed by the template.
@@ -55,7 +55,7 @@ func (t *Transfers) getImage(ctx context.Context, digest string, from Sources, r
 	}
 	defer im.Close()
 	defer t.unseeded.finish(digest)
-	var record *image.Image
+	var record *store.Image
 	moved, err = t.fromAny(ctx, "image "+digest, from, func(ctx context.Context, o origin) (int64, error) {
 		d, err := t.openDownload(ctx, o, im, digest, reuse)
 		if err != nil {
@@ -82,14 +82,14 @@ func (t *Transfers) getImage(ctx context.Context, digest string, from Sources, r
 
 // download is an open stream of the bytes that an import needs.
 type download struct {
-	record *image.Image
+	record *store.Image
 	body   io.ReadCloser
 	// indexBytes is the size of the index that was downloaded for it.
 	indexBytes int64
 }
 
 // openDownload requests the ranges that no local image provides. Without reuse, an index or a seed, it requests the rest of the image.
-func (t *Transfers) openDownload(ctx context.Context, o origin, im *image.Import, digest string, reuse bool) (d download, err error) {
+func (t *Transfers) openDownload(ctx context.Context, o origin, im *store.Import, digest string, reuse bool) (d download, err error) {
 	if !reuse {
 		d.record, d.body, err = o.openImage(ctx, digest, im.Have())
 		return d, err
@@ -117,11 +117,11 @@ func (t *Transfers) openDownload(ctx context.Context, o origin, im *image.Import
 }
 
 // openMissing reads and closes an image's index, and requests the ranges that its seed lacks. Without a seed, the download has no body.
-func openMissing(ctx context.Context, o origin, im *image.Import, record *image.Image, encoded io.ReadCloser) (d download, err error) {
-	var index image.Index
+func openMissing(ctx context.Context, o origin, im *store.Import, record *store.Image, encoded io.ReadCloser) (d download, err error) {
+	var index store.Index
 	seed, err := im.Seed(ctx, record)
 	if seed != "" {
-		index, err = image.ReadIndex(bufio.NewReader(encoded), record.Bytes)
+		index, err = store.ReadIndex(bufio.NewReader(encoded), record.Bytes)
 	}
 	_ = encoded.Close() // read-only
 	if err != nil || seed == "" {

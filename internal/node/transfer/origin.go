@@ -11,7 +11,7 @@ import (
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
-	"github.com/cloister-dev/cloister/internal/image"
+	"github.com/cloister-dev/cloister/internal/image/store"
 	"github.com/cloister-dev/cloister/internal/lib/retry"
 	"github.com/cloister-dev/cloister/internal/node/checkpoint"
 )
@@ -53,11 +53,11 @@ func (s Sources) None() bool { return len(s.Peers) == 0 && !s.Bucket }
 type origin interface {
 	fmt.Stringer
 	// openImage returns an image's record, and its file from an offset on.
-	openImage(ctx context.Context, digest string, from int64) (*image.Image, io.ReadCloser, error)
+	openImage(ctx context.Context, digest string, from int64) (*store.Image, io.ReadCloser, error)
 	// openIndex returns an image's record and its encoded index.
-	openIndex(ctx context.Context, digest string) (*image.Image, io.ReadCloser, error)
+	openIndex(ctx context.Context, digest string) (*store.Image, io.ReadCloser, error)
 	// openRanges returns the concatenated ranges of an image's file. They are sorted and do not overlap.
-	openRanges(ctx context.Context, digest string, ranges []image.Range) (io.ReadCloser, error)
+	openRanges(ctx context.Context, digest string, ranges []store.Range) (io.ReadCloser, error)
 	// openCheckpoint returns a checkpoint's header, and the frames of its files from a position on.
 	openCheckpoint(ctx context.Context, id string, at checkpoint.Position) (*checkpoint.Head, io.ReadCloser, error)
 	// openChunkIndex returns the index of a checkpoint's file.

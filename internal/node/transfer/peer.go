@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
-	"github.com/cloister-dev/cloister/internal/image"
+	"github.com/cloister-dev/cloister/internal/image/store"
 	"github.com/cloister-dev/cloister/internal/node/checkpoint"
 	"github.com/cloister-dev/cloister/internal/rpc/grant"
 )
@@ -35,15 +35,15 @@ type peer struct {
 
 func (p *peer) String() string { return "node " + string(p.Node) }
 
-func (p *peer) openImage(ctx context.Context, digest string, from int64) (*image.Image, io.ReadCloser, error) {
+func (p *peer) openImage(ctx context.Context, digest string, from int64) (*store.Image, io.ReadCloser, error) {
 	return p.getImage(ctx, "/images/"+digest, url.Values{"from": {strconv.FormatInt(from, 10)}}, nil)
 }
 
-func (p *peer) openIndex(ctx context.Context, digest string) (*image.Image, io.ReadCloser, error) {
+func (p *peer) openIndex(ctx context.Context, digest string) (*store.Image, io.ReadCloser, error) {
 	return p.getImage(ctx, "/images/"+digest+"/index", nil, nil)
 }
 
-func (p *peer) openRanges(ctx context.Context, digest string, ranges []image.Range) (io.ReadCloser, error) {
+func (p *peer) openRanges(ctx context.Context, digest string, ranges []store.Range) (io.ReadCloser, error) {
 	list, err := binary.Append([]byte{}, binary.BigEndian, ranges)
 	if err != nil {
 		return nil, err
@@ -53,12 +53,12 @@ func (p *peer) openRanges(ctx context.Context, digest string, ranges []image.Ran
 }
 
 // getImage sends a request whose response has an image's record as its header.
-func (p *peer) getImage(ctx context.Context, path string, query url.Values, post io.Reader) (*image.Image, io.ReadCloser, error) {
-	raw, body, err := p.request(ctx, path, query, post, image.MaxRecord)
+func (p *peer) getImage(ctx context.Context, path string, query url.Values, post io.Reader) (*store.Image, io.ReadCloser, error) {
+	raw, body, err := p.request(ctx, path, query, post, store.MaxRecord)
 	if err != nil {
 		return nil, nil, err
 	}
-	im, err := image.ParseRecord(raw)
+	im, err := store.ParseRecord(raw)
 	if err != nil {
 		_ = body.Close() // not needed
 		return nil, nil, err

@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
-	"github.com/cloister-dev/cloister/internal/image"
+	"github.com/cloister-dev/cloister/internal/image/store"
 	"github.com/cloister-dev/cloister/internal/node/checkpoint"
 )
 
@@ -130,22 +130,22 @@ func (t *Transfers) writeError(w *stallWriter, r *http.Request, err error) {
 }
 
 func (t *Transfers) sendImage(w http.ResponseWriter, r *http.Request, from int64) error {
-	return t.sendParts(w, r, func(size int64) ([]image.Range, error) {
+	return t.sendParts(w, r, func(size int64) ([]store.Range, error) {
 		if from > size {
 			return nil, errdefs.Invalidf("offset %d: the image has only %d bytes", from, size)
 		}
-		return []image.Range{{Off: from, Bytes: size - from}}, nil
+		return []store.Range{{Off: from, Bytes: size - from}}, nil
 	})
 }
 
 func (t *Transfers) sendRanges(w http.ResponseWriter, r *http.Request) error {
-	return t.sendParts(w, r, func(size int64) ([]image.Range, error) { return readRanges(bufio.NewReader(r.Body), size) })
+	return t.sendParts(w, r, func(size int64) ([]store.Range, error) { return readRanges(bufio.NewReader(r.Body), size) })
 }
 
 // readRanges decodes a list of ranges of a file. They must be sorted and must not overlap.
-func readRanges(r io.Reader, size int64) (ranges []image.Range, err error) {
+func readRanges(r io.Reader, size int64) (ranges []store.Range, err error) {
 	for end := int64(0); len(ranges) <= maxRanges; {
-		var next image.Range
+		var next store.Range
 		switch err := binary.Read(r, binary.BigEndian, &next); {
 		case errors.Is(err, io.EOF):
 			return ranges, nil
@@ -160,7 +160,7 @@ func readRanges(r io.Reader, size int64) (ranges []image.Range, err error) {
 }
 
 // sendParts sends an image's record, and the ranges that choose returns for its size.
-func (t *Transfers) sendParts(w http.ResponseWriter, r *http.Request, choose func(size int64) ([]image.Range, error)) error {
+func (t *Transfers) sendParts(w http.ResponseWriter, r *http.Request, choose func(size int64) ([]store.Range, error)) error {
 	im, f, err := t.cfg.Images.Open(r.Context(), r.PathValue("digest"))
 	if err != nil {
 		return err

@@ -17,7 +17,7 @@ import (
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
-	"github.com/cloister-dev/cloister/internal/image"
+	"github.com/cloister-dev/cloister/internal/image/store"
 	"github.com/cloister-dev/cloister/internal/lib/diskclaim"
 	"github.com/cloister-dev/cloister/internal/lib/flight"
 	"github.com/cloister-dev/cloister/internal/lib/keylock"
@@ -47,7 +47,7 @@ type Config struct {
 	// Holds pins images while they are needed.
 	Holds holds
 	// Needed records a local image as needed by a template or, if template is empty, by a sandbox or checkpoint.
-	Needed func(ctx context.Context, im *image.Image, template types.TemplateID) error
+	Needed func(ctx context.Context, im *store.Image, template types.TemplateID) error
 	// Retains returns nil if other nodes can rely on this node's copy of an image.
 	Retains func(ctx context.Context, digest string) error
 	// Admit returns an error for a checkpoint that the node must not store. It may be nil.
@@ -59,9 +59,9 @@ type Config struct {
 
 // Images stores and imports images.
 type Images interface {
-	Get(ctx context.Context, digest string) (image.Image, error)
-	Open(ctx context.Context, digest string) (image.Image, *os.File, error)
-	Import(ctx context.Context, digest string) (*image.Import, error)
+	Get(ctx context.Context, digest string) (store.Image, error)
+	Open(ctx context.Context, digest string) (store.Image, *os.File, error)
+	Import(ctx context.Context, digest string) (*store.Import, error)
 	WriteIndex(ctx context.Context, digest string, w io.Writer) error
 	SweepPartial(ctx context.Context) error
 }

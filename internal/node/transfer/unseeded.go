@@ -4,7 +4,7 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/cloister-dev/cloister/internal/image"
+	"github.com/cloister-dev/cloister/internal/image/store"
 )
 
 // unseeded lists the downloads that found no related local image, oldest first. A later download waits for a related one and uses it as its
@@ -15,13 +15,13 @@ type unseeded struct {
 }
 
 type pendingImage struct {
-	record *image.Image
+	record *store.Image
 	done   chan struct{}
 }
 
 // add lists a download, and returns the end of the one that it should wait for, or nil. A download waits only once, and not for an image of
 // more than twice its size, which would take longer than sharing the link.
-func (u *unseeded) add(record *image.Image) (ahead <-chan struct{}) {
+func (u *unseeded) add(record *store.Image) (ahead <-chan struct{}) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	for _, p := range u.pending {

@@ -1,4 +1,4 @@
-package image
+package store
 
 import (
 	"context"
@@ -21,17 +21,17 @@ const (
 	scrubRest = 3
 )
 
-// Scrub verifies the images that are due and deletes expired registry layers, until ctx is done. In each round, it passes every damaged
-// image to withdraw.
-func (s *Store) Scrub(ctx context.Context, withdraw func(digest string)) {
+// Scrub verifies the images that are due, until ctx is done. In each round, it passes every damaged image to withdraw, and then calls
+// afterRound.
+func (s *Store) Scrub(ctx context.Context, withdraw func(digest string), afterRound func()) {
 	for wait := scrubRound; ; wait = min(2*wait, scrubRound) {
 		s.scrubDue(ctx)
-		for _, img := range s.records(ctx) {
+		for _, img := range s.Records(ctx) {
 			if img.Damaged {
 				withdraw(img.Digest)
 			}
 		}
-		s.trimLayers(ctx, false)
+		afterRound()
 		select {
 		case <-ctx.Done():
 			return
@@ -45,7 +45,7 @@ func (s *Store) Scrub(ctx context.Context, withdraw func(digest string)) {
 // scrubDue verifies images for about one round.
 func (s *Store) scrubDue(ctx context.Context) {
 	deadline := time.Now().Add(scrubRound)
-	for _, img := range s.records(ctx) {
+	for _, img := range s.Records(ctx) {
 		dir, _ := s.dirOf(img.Digest) // a stored digest is valid
 		if info, err := os.Stat(dir); err != nil || img.Damaged || time.Since(info.ModTime()) < scrubInterval {
 			continue
@@ -70,9 +70,9 @@ func (s *Store) setVerified(digest string, at time.Time) {
 	}
 }
 
-// suspect has Scrub verify the matching images now, also after a restart.
-func (s *Store) suspect(ctx context.Context, matches func(*Image) bool) {
-	for _, img := range s.records(ctx) {
+// Suspect has Scrub verify the matching images now, also after a restart.
+func (s *Store) Suspect(ctx context.Context, matches func(*Image) bool) {
+	for _, img := range s.Records(ctx) {
 		if matches(img) {
 			s.setVerified(img.Digest, time.Unix(1, 0))
 		}
@@ -88,7 +88,7 @@ func (s *Store) suspect(ctx context.Context, matches func(*Image) bool) {
 func (s *Store) markDamaged(ctx context.Context, digest string, f *os.File, why string) error {
 	s.recordMu.Lock()
 	img, err := s.Get(ctx, digest)
-	isNew := err == nil && !img.Damaged && isLinked(f)
+	isNew := err == nil && !img.Damaged && IsLinked(f)
 	if isNew {
 		img.Damaged = true
 		s.catalog.put(img)
@@ -96,13 +96,13 @@ func (s *Store) markDamaged(ctx context.Context, digest string, f *os.File, why 
 	s.recordMu.Unlock()
 	if isNew {
 		s.log.ErrorContext(ctx, "image damaged", slog.String("image", digest), slog.String("err", why))
-		s.suspect(ctx, func(other *Image) bool { return other.Digest == digest || img.mayFetchFrom(other) })
+		s.Suspect(ctx, func(other *Image) bool { return other.Digest == digest || img.mayFetchFrom(other) })
 	}
 	return errdefs.Conflictf("image %s is damaged: %s; build or pull its template again", digest, why)
 }
 
-// isLinked reports whether f's path still names f.
-func isLinked(f *os.File) bool {
+// IsLinked reports whether f's path still names f.
+func IsLinked(f *os.File) bool {
 	open, err := f.Stat()
 	named, namedErr := os.Stat(f.Name())
 	return err == nil && namedErr == nil && os.SameFile(open, named)

@@ -1,4 +1,4 @@
-package image
+package registry
 
 import (
 	"context"
@@ -22,18 +22,15 @@ type Resolved struct {
 	Manifests map[string][]byte
 }
 
-// Resolve looks up the request's only source. Without withLayers, it returns only the digest, which Docker Hub does not count as a pull.
-// Errors: as for Build.
-func (s *Store) Resolve(ctx context.Context, req Request, withLayers bool) (out Resolved, err error) {
-	if len(req.Sources) != 1 {
-		return out, errdefs.Invalidf("%d sources: expected one image reference", len(req.Sources))
-	}
-	ref, err := parseReference(req.Sources[0])
+// Resolve looks up an image reference. Without withLayers, it returns only the digest, which Docker Hub does not count as a pull.
+// Errors: as for Pull.
+func (c *Client) Resolve(ctx context.Context, source string, req Request, withLayers bool) (out Resolved, err error) {
+	ref, err := parseReference(source)
 	if err != nil {
 		return out, err
 	}
 	blocked := false
-	err = s.withRegistry(ctx, ref, pullSpec{req, lookupWait, func(string) {}}, func(ctx context.Context, from *session) (err error) {
+	err = c.withRegistry(ctx, ref, pullSpec{req, lookupWait, func(string) {}}, func(ctx context.Context, from *session) (err error) {
 		out, err = from.resolve(withLayers)
 		blocked = ctx.Err() != nil // a denial by outbound-hosts cancels ctx
 		return err

@@ -1,4 +1,4 @@
-package image
+package store
 
 import (
 	"bytes"
@@ -36,12 +36,7 @@ func (im *Import) Reuse(ctx context.Context, seed string, index Index) (missing 
 	}
 	im.seed = f
 	var raw bytes.Buffer
-	if !im.chunked {
-		err = im.store.writeSHAIndex(ctx, &img, f, &raw)
-	} else if im.seedChunks, err = im.store.chunksOf(ctx, &img, f); err == nil {
-		raw.Write(im.seedChunks.list.index())
-	}
-	if err != nil {
+	if im.seedChunks, err = im.store.writeIndex(ctx, &img, f, im.chunked, &raw); err != nil {
 		return nil, err
 	}
 	have, err := ReadIndex(&raw, img.Bytes)
@@ -84,7 +79,7 @@ func (im *Import) cloneSeed(ctx context.Context, r reusedRange) error {
 	if err := im.out.Clone(ctx, im.seed, r.Off, r.Bytes); err != nil || im.seedChunks == nil {
 		return err
 	}
-	list, err := im.seedChunks.slice(r.Off, r.Bytes)
+	list, err := im.seedChunks.Slice(r.Off, r.Bytes)
 	for i := range list.len() {
 		im.known[r.at] = list.at(i)
 		r.at += list.at(i).bytes()

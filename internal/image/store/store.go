@@ -1,10 +1,18 @@
-package image
+// Package store keeps a node's finished images: their files, records and chunk lists.
+//
+// An image is one EROFS file, named by its digest. It is synced in a temporary directory and moved into the store atomically. A crash
+// leaves only temporary files, which Recover removes.
+//
+// A build adds an image with Write and Publish. An Import receives one from another store. Both take the chunks that related images have
+// from there, as reflinks if possible, after comparing them with their checksums. No image depends on another. Scrub verifies the stored
+// images.
+//
+// A Store is safe for concurrent use. The caller must ensure that only one Store uses a directory. Store.mu guards the imports in progress
+// and is not held during I/O. Store.recordMu guards the image directory, and precedes the lock of the catalog.
+package store
 
 import (
 	"context"
-	"crypto/rand"
-	"crypto/sha256"
-	"encoding/hex"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -14,13 +22,77 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
-	"github.com/cloister-dev/cloister/internal/image/debootstrap"
+	"github.com/cloister-dev/cloister/internal/core/types"
+	"github.com/cloister-dev/cloister/internal/image/tree"
+	"github.com/cloister-dev/cloister/internal/lib/sparse"
 )
 
-const maxRecord = 1 << 20
+// The files in an image's directory, besides chunksFile and indexFile.
+const (
+	rootfsFile = "rootfs.erofs"
+	recordFile = "image.json"
+)
+
+// MaxRecord is the size limit of an image's record, in bytes.
+const MaxRecord = 1 << 20
+
+// Config configures a Store.
+type Config struct {
+	// Dir is an absolute path. The store owns its subdirectories "images", "partial" and "tmp".
+	Dir    string
+	Logger *slog.Logger
+	// Limits apply to the images that get an index of format 1.
+	Limits tree.Limits
+	// GrowDisk, if set, enlarges a directory's file system before a large import.
+	GrowDisk func(dir string, bytes int64)
+}
+
+// Store keeps images.
+type Store struct {
+	cfg     Config
+	log     *slog.Logger
+	catalog catalog
+	// chunkDigests names new images by their chunk lists. reflinks caches a successful probe of the file system.
+	chunkDigests, reflinks atomic.Bool
+	// suspected wakes Scrub.
+	suspected chan struct{}
+	// recordMu serializes adding, replacing and removing images.
+	recordMu sync.Mutex
+
+	mu sync.Mutex
+	// importing has the digests of the imports in progress.
+	importing map[string]bool
+}
+
+// New opens the store in cfg.Dir, creating the directory if necessary. Call Recover to clean up after a crash.
+func New(cfg Config) (*Store, error) {
+	s := &Store{cfg: cfg, log: cfg.Logger, suspected: make(chan struct{}, 1), importing: map[string]bool{}}
+	for _, dir := range []string{s.imageDir(), s.TempDir(), s.partialDir()} {
+		if err := os.MkdirAll(dir, 0o700); err != nil {
+			return nil, fmt.Errorf("open image store: %w", err)
+		}
+	}
+	return s, nil
+}
+
+// SetFormat selects the format of new images. The default is 1.
+func (s *Store) SetFormat(format int64) { s.chunkDigests.Store(format >= types.ImageFormat) }
+
+// HasReflinks reports whether images share their blocks. It probes again after a failure, which a full disk can cause.
+func (s *Store) HasReflinks() bool {
+	if !s.reflinks.Load() && sparse.ProbeReflink(s.TempDir(), "probe-") == nil {
+		s.reflinks.Store(true)
+	}
+	return s.reflinks.Load()
+}
+
+func (s *Store) imageDir() string   { return filepath.Join(s.cfg.Dir, "images") }
+func (s *Store) partialDir() string { return filepath.Join(s.cfg.Dir, "partial") }
 
 // dirOf returns the directory of the image with the given digest.
 func (s *Store) dirOf(digest string) (string, error) {
@@ -28,17 +100,6 @@ func (s *Store) dirOf(digest string) (string, error) {
 		return "", errdefs.Invalidf("image digest %.128q is not \"sha256:\" and 64 lower-case hex digits", digest)
 	}
 	return filepath.Join(s.imageDir(), strings.TrimPrefix(digest, "sha256:")), nil
-}
-
-// IsDigest reports whether a text is "sha256:" and 64 lower-case hex digits.
-func IsDigest(text string) bool {
-	hexed, ok := strings.CutPrefix(text, "sha256:")
-	return ok && isHexDigest(hexed)
-}
-
-func isHexDigest(s string) bool {
-	raw, err := hex.DecodeString(s)
-	return err == nil && len(raw) == sha256.Size && s == strings.ToLower(s)
 }
 
 // Get returns the image with that digest, or ErrNotFound.
@@ -67,7 +128,7 @@ func readRecord(dir string) (Image, error) {
 	if err != nil {
 		return Image{}, err
 	}
-	data, err := io.ReadAll(io.LimitReader(f, maxRecord))
+	data, err := io.ReadAll(io.LimitReader(f, MaxRecord))
 	if err := errors.Join(err, f.Close()); err != nil {
 		return Image{}, err
 	}
@@ -95,6 +156,39 @@ func (s *Store) Path(digest string) (string, error) {
 	return filepath.Join(dir, rootfsFile), err
 }
 
+// Open returns an image and its open file, which stays readable if the image is removed.
+func (s *Store) Open(ctx context.Context, digest string) (Image, *os.File, error) {
+	img, err := s.Get(ctx, digest)
+	if err != nil {
+		return Image{}, nil, err
+	}
+	dir, err := s.dirOf(digest)
+	if err != nil {
+		return Image{}, nil, err
+	}
+	f, err := os.Open(filepath.Join(dir, rootfsFile)) //nolint:gosec // a file of the store's own
+	if err != nil {
+		return Image{}, nil, fmt.Errorf("open image %s: %w", digest, err)
+	}
+	return img, f, nil
+}
+
+// RawRecord returns an image's record as it is stored, with the fields of older releases. Errors: ErrNotFound.
+func (s *Store) RawRecord(digest string) ([]byte, error) {
+	dir, err := s.dirOf(digest)
+	if err != nil {
+		return nil, err
+	}
+	raw, err := os.ReadFile(filepath.Join(dir, recordFile)) //nolint:gosec // a file of the store's own
+	switch {
+	case errors.Is(err, fs.ErrNotExist):
+		return nil, errdefs.NotFoundf("image %s is not in the cache", digest)
+	case err != nil:
+		return nil, fmt.Errorf("read image %s: %w", digest, err)
+	}
+	return raw, nil
+}
+
 // List returns all undamaged images, sorted by digest.
 func (s *Store) List(ctx context.Context) ([]Image, error) {
 	entries, err := os.ReadDir(s.imageDir())
@@ -116,7 +210,7 @@ func (s *Store) Remove(_ context.Context, digest string) error {
 	if err != nil {
 		return err
 	}
-	trash := s.trashPath()
+	trash := s.TrashPath()
 	s.recordMu.Lock()
 	if err = os.Rename(dir, trash); err == nil || errors.Is(err, fs.ErrNotExist) {
 		s.catalog.remove(digest)
@@ -132,17 +226,6 @@ func (s *Store) Remove(_ context.Context, digest string) error {
 		return fmt.Errorf("remove image %s: %w", digest, err)
 	}
 	return nil
-}
-
-func (s *Store) trashPath() string { return filepath.Join(s.tempDir(), "gone-"+rand.Text()) }
-
-// discard atomically moves a path to the temporary directory and then deletes it. It creates nothing, so that it works on a full disk.
-func (s *Store) discard(path string) error {
-	trash := s.trashPath()
-	if err := os.Rename(path, trash); err != nil {
-		return err
-	}
-	return os.RemoveAll(trash)
 }
 
 // MarkUsed sets an image's last use to now. The modification time of its record stores it.
@@ -165,13 +248,9 @@ func (s *Store) LastUse(digest string) (at time.Time, ok bool) {
 	return info.ModTime(), true
 }
 
-// Recover removes what an earlier process left incomplete, including the mounts of an interrupted bootstrap, and deletes damaged images and
-// cached steps. Call it before the first Build.
+// Recover removes what an earlier process left incomplete, and deletes truncated images. Nothing may be mounted below TempDir.
 func (s *Store) Recover(ctx context.Context) error {
-	if err := debootstrap.UnmountBelow(s.tempDir()); err != nil {
-		return fmt.Errorf("recover image store: %w", err)
-	}
-	left, err := os.ReadDir(s.tempDir())
+	left, err := os.ReadDir(s.TempDir())
 	if err != nil {
 		return fmt.Errorf("recover image store: %w", err)
 	}
@@ -179,19 +258,13 @@ func (s *Store) Recover(ctx context.Context) error {
 		if err := ctx.Err(); err != nil {
 			return fmt.Errorf("recover image store: %w", context.Cause(ctx))
 		}
-		if err := os.RemoveAll(filepath.Join(s.tempDir(), e.Name())); err != nil {
+		if err := os.RemoveAll(filepath.Join(s.TempDir(), e.Name())); err != nil {
 			return fmt.Errorf("recover image store: %w", err)
 		}
 		s.log.InfoContext(ctx, "incomplete image removed", slog.String("name", e.Name()))
 	}
-	if err := s.clearNewTrees(); err != nil {
-		return fmt.Errorf("recover image store: %w", err)
-	}
 	if err := s.checkImages(ctx); err != nil {
 		return err
-	}
-	if _, err := s.steps(ctx); err != nil {
-		return fmt.Errorf("recover image store: %w", err)
 	}
 	return s.SweepPartial(ctx)
 }

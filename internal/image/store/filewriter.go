@@ -1,4 +1,4 @@
-package image
+package store
 
 import (
 	"context"
@@ -22,12 +22,11 @@ const (
 	flushEvery = 16 << 20
 )
 
-// imageWriter hashes an image or layer while writing it. It shares blocks with other images if the file system supports reflinks.
-type imageWriter struct {
-	file *os.File
-	sum  hash.Hash
-	at   int64
-	// claim admits the writes. It may be nil.
+// FileWriter hashes an image or layer while writing it. It shares blocks with other images if the file system supports reflinks.
+type FileWriter struct {
+	file  *os.File
+	sum   hash.Hash
+	at    int64
 	claim diskclaim.Claim
 	// unhashed means that the file's SHA-256 is not needed.
 	unhashed bool
@@ -40,13 +39,19 @@ type imageWriter struct {
 	buf    []byte
 }
 
-func newImageWriter(f *os.File) *imageWriter { return &imageWriter{file: f, sum: sha256.New()} }
+// NewFileWriter returns a writer to the start of a file. claim admits the writes, and may be nil.
+func NewFileWriter(f *os.File, claim diskclaim.Claim) *FileWriter {
+	return &FileWriter{file: f, sum: sha256.New(), claim: claim}
+}
 
-// digest returns the digest of everything written so far.
-func (o *imageWriter) digest() string { return "sha256:" + hex.EncodeToString(o.sum.Sum(nil)) }
+// Size returns the number of bytes written.
+func (o *FileWriter) Size() int64 { return o.at }
+
+// Digest returns the digest of everything written so far.
+func (o *FileWriter) Digest() string { return "sha256:" + hex.EncodeToString(o.sum.Sum(nil)) }
 
 // Write implements io.Writer. Blocks of zeros become holes.
-func (o *imageWriter) Write(p []byte) (int, error) {
+func (o *FileWriter) Write(p []byte) (int, error) {
 	if o.claim != nil {
 		if err := o.claim.Use(int64(len(p))); err != nil {
 			return 0, err
@@ -66,7 +71,7 @@ func (o *imageWriter) Write(p []byte) (int, error) {
 }
 
 // Clone implements erofs.Cloner. It falls back to copying.
-func (o *imageWriter) Clone(ctx context.Context, src *os.File, off, size int64) error {
+func (o *FileWriter) Clone(ctx context.Context, src *os.File, off, size int64) error {
 	if !o.share(src, off, size) {
 		return o.read(ctx, src, off, size, func(p []byte) error {
 			_, err := o.Write(p)
@@ -84,15 +89,15 @@ func (o *imageWriter) Clone(ctx context.Context, src *os.File, off, size int64) 
 	})
 }
 
-// flush sets the file's final length and syncs it.
-func (o *imageWriter) flush() error {
+// Flush sets the file's final length and syncs it.
+func (o *FileWriter) Flush() error {
 	if err := o.file.Truncate(o.at); err != nil { // the file may end in a hole
 		return err
 	}
 	return o.file.Sync()
 }
 
-func (o *imageWriter) share(src *os.File, off, size int64) bool {
+func (o *FileWriter) share(src *os.File, off, size int64) bool {
 	if o.copies {
 		return false
 	}
@@ -102,7 +107,7 @@ func (o *imageWriter) share(src *os.File, off, size int64) bool {
 }
 
 // read passes a range of another file to see, in chunks.
-func (o *imageWriter) read(ctx context.Context, src *os.File, off, size int64, see func([]byte) error) error {
+func (o *FileWriter) read(ctx context.Context, src *os.File, off, size int64, see func([]byte) error) error {
 	if o.buf == nil {
 		o.buf = make([]byte, cloneBuffer)
 	}

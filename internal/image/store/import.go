@@ -1,4 +1,4 @@
-package image
+package store
 
 import (
 	"context"
@@ -27,11 +27,7 @@ const (
 	spareBytes = 64 << 20
 	// copyBytes is the size of the copy buffer.
 	copyBytes = 1 << 20
-	// MaxRecord is the size limit of an image's record, in bytes.
-	MaxRecord = maxRecord
 )
-
-func (s *Store) partialDir() string { return filepath.Join(s.cfg.Dir, "partial") }
 
 // ParseRecord parses an image record received from another store.
 func ParseRecord(raw []byte) (Image, error) {
@@ -39,7 +35,7 @@ func ParseRecord(raw []byte) (Image, error) {
 	if err := json.Unmarshal(raw, &img); err != nil {
 		return Image{}, errdefs.Invalidf("parse image record: %v", err)
 	}
-	if hexed, ok := strings.CutPrefix(img.Digest, "sha256:"); !ok || !isHexDigest(hexed) {
+	if !IsDigest(img.Digest) {
 		return Image{}, errdefs.Invalidf("image record has invalid digest %.128q", img.Digest)
 	}
 	if img.Bytes <= 0 {
@@ -48,37 +44,20 @@ func ParseRecord(raw []byte) (Image, error) {
 	return img, nil
 }
 
-// Open returns an image and its open file, which stays readable if the image is removed.
-func (s *Store) Open(ctx context.Context, digest string) (Image, *os.File, error) {
-	img, err := s.Get(ctx, digest)
-	if err != nil {
-		return Image{}, nil, err
-	}
-	dir, err := s.dirOf(digest)
-	if err != nil {
-		return Image{}, nil, err
-	}
-	f, err := os.Open(filepath.Join(dir, rootfsFile)) //nolint:gosec // a file of the store's own
-	if err != nil {
-		return Image{}, nil, fmt.Errorf("open image %s: %w", digest, err)
-	}
-	return img, f, nil
-}
-
 // Import is a resumable download of an image from another store. Received data survives an interruption, and the next import of the same
 // image continues from there. It is not safe for concurrent use.
 type Import struct {
 	store  *Store
 	digest string
 	dir    string
-	out    *imageWriter
+	out    *FileWriter
 	// seed is the related image that Reuse has chosen, and reused are its ranges in the order of the imported image.
 	seed   *os.File
 	reused []reusedRange
 	done   bool
 	// chunked is from the record that Seed received. known has the chunks from seeds by offset, which Commit does not read.
 	chunked    bool
-	seedChunks *chunkedFile
+	seedChunks *ChunkedFile
 	known      map[int64]chunkID
 }
 
@@ -112,7 +91,7 @@ func (im *Import) open(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	im.out = newImageWriter(f)
+	im.out = NewFileWriter(f, nil)
 	im.out.at, err = io.Copy(im.out.sum, &cancelReader{ctx: ctx, r: f})
 	return err
 }
@@ -165,7 +144,7 @@ func (im *Import) checkRecord(record *Image) error {
 		return errdefs.Invalidf("requested image %s but received %s", im.digest, record.Digest)
 	}
 	if had := im.out.at; had > record.Bytes {
-		im.out = newImageWriter(im.out.file)
+		im.out = NewFileWriter(im.out.file, nil)
 		clear(im.known)
 		if err := im.out.file.Truncate(0); err != nil {
 			return fmt.Errorf("fetch image %s: %w", im.digest, err)
@@ -206,7 +185,7 @@ func (im *Import) receivedDigest(record *Image) (string, error) {
 		return "", errdefs.Conflictf("the sources disagree on the kind of digest")
 	}
 	if !record.Chunked {
-		return im.out.digest(), nil
+		return im.out.Digest(), nil
 	}
 	list, err := listChunks(context.Background(), im.out.file, im.known)
 	if err != nil {
@@ -233,10 +212,10 @@ func (im *Import) commit(record *Image) (Image, error) {
 	if err != nil {
 		return Image{}, err
 	}
-	if len(raw) >= maxRecord {
-		return Image{}, errdefs.Invalidf("its record has %d bytes: less than %d are allowed", len(raw), maxRecord)
+	if len(raw) >= MaxRecord {
+		return Image{}, errdefs.Invalidf("its record has %d bytes: less than %d are allowed", len(raw), MaxRecord)
 	}
-	if err := errors.Join(im.out.flush(), im.out.file.Chmod(0o444)); err != nil {
+	if err := errors.Join(im.out.Flush(), im.out.file.Chmod(0o444)); err != nil {
 		return Image{}, err
 	}
 	if err := durable.Write(filepath.Join(im.dir, recordFile), append(raw, '\n'), 0o600); err != nil {

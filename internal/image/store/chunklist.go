@@ -1,4 +1,4 @@
-package image
+package store
 
 import (
 	"context"
@@ -47,13 +47,13 @@ func (id chunkID) matches(data []byte) bool {
 
 func (id chunkID) bytes() int64 { return int64(binary.BigEndian.Uint32(id[:])) }
 
-// chunkList is the concatenated IDs of a file's chunks. index.go defines their boundaries.
-type chunkList []byte
+// ChunkList is the concatenated IDs of a file's chunks. index.go defines their boundaries.
+type ChunkList []byte
 
-func (l chunkList) len() int         { return len(l) / chunkIDBytes }
-func (l chunkList) at(i int) chunkID { return chunkID(l[i*chunkIDBytes:]) }
+func (l ChunkList) len() int         { return len(l) / chunkIDBytes }
+func (l ChunkList) at(i int) chunkID { return chunkID(l[i*chunkIDBytes:]) }
 
-func (l chunkList) digest() string {
+func (l ChunkList) digest() string {
 	sum := sha256.New()
 	_, _ = sum.Write([]byte(chunksHeader))
 	_, _ = sum.Write(l)
@@ -61,7 +61,7 @@ func (l chunkList) digest() string {
 }
 
 // index returns the list as an encoded Index.
-func (l chunkList) index() []byte {
+func (l ChunkList) index() []byte {
 	raw := make([]byte, 0, l.len()*entryBytes)
 	for id := range slices.Chunk(l, chunkIDBytes) {
 		raw = append(raw, id[:entryBytes]...)
@@ -69,28 +69,36 @@ func (l chunkList) index() []byte {
 	return raw
 }
 
-// chunkedFile is an open image or cached layer.
-type chunkedFile struct {
+// ChunkedFile is an open image or cached layer.
+type ChunkedFile struct {
 	file *os.File
-	list chunkList
+	list ChunkList
 	// image is the digest of a stored image.
 	image string
 	// offsets has the start of each chunk, and then the file's size.
 	offsets []int64
 }
 
-func newChunkedFile(f *os.File, list chunkList) *chunkedFile {
-	c := &chunkedFile{file: f, list: list, offsets: make([]int64, list.len()+1)}
+// NewChunkedFile pairs a file with its chunk list. CheckFile compares them.
+func NewChunkedFile(f *os.File, list ChunkList) *ChunkedFile {
+	c := &ChunkedFile{file: f, list: list, offsets: make([]int64, list.len()+1)}
 	for i := range list.len() {
 		c.offsets[i+1] = c.offsets[i] + list.at(i).bytes()
 	}
 	return c
 }
 
-func (c *chunkedFile) size() int64 { return c.offsets[c.list.len()] }
+// File returns the open file.
+func (c *ChunkedFile) File() *os.File { return c.file }
 
-// slice returns the chunks of a range.
-func (c *chunkedFile) slice(off, size int64) (chunkList, error) {
+// Chunks returns the list of the whole file.
+func (c *ChunkedFile) Chunks() ChunkList { return c.list }
+
+// Size returns the file's size in bytes.
+func (c *ChunkedFile) Size() int64 { return c.offsets[c.list.len()] }
+
+// Slice returns the chunks of a range.
+func (c *ChunkedFile) Slice(off, size int64) (ChunkList, error) {
 	from, starts := slices.BinarySearch(c.offsets, off)
 	to, ends := slices.BinarySearch(c.offsets, off+size)
 	if !starts || !ends {
@@ -100,27 +108,40 @@ func (c *chunkedFile) slice(off, size int64) (chunkList, error) {
 }
 
 // encode appends the list's digest, which detects a damaged file.
-func (l chunkList) encode() []byte { return append(slices.Clip(l), l.digest()...) }
+func (l ChunkList) encode() []byte { return append(slices.Clip(l), l.digest()...) }
 
-func decodeChunks(raw []byte) (list chunkList, ok bool) {
+func decodeChunks(raw []byte) (list ChunkList, ok bool) {
 	list = raw[:max(0, len(raw)-len("sha256:")-2*sha256.Size)]
 	return list, len(list)%chunkIDBytes == 0 && list.digest() == string(raw[len(list):])
 }
 
 // storedChunks returns the chunks of an open image, or nil if its list is missing or damaged.
-func storedChunks(img *Image, f *os.File) *chunkedFile {
+func storedChunks(img *Image, f *os.File) *ChunkedFile {
 	raw, _ := os.ReadFile(filepath.Join(filepath.Dir(f.Name()), chunksFile)) // nothing is no valid list
 	list, ok := decodeChunks(raw)
 	if !ok {
 		return nil
 	}
-	c := newChunkedFile(f, list)
+	c := NewChunkedFile(f, list)
 	c.image = img.Digest
 	return c
 }
 
+// OpenChunked opens an image with its chunk list. The caller closes the file. Errors: ErrNotFound, ErrConflict for damage.
+func (s *Store) OpenChunked(ctx context.Context, digest string) (*ChunkedFile, error) {
+	img, f, err := s.Open(ctx, digest)
+	if err != nil {
+		return nil, err
+	}
+	c, err := s.chunksOf(ctx, &img, f)
+	if err != nil {
+		_ = f.Close() // read-only
+	}
+	return c, err
+}
+
 // chunksOf returns the chunks of an open image. Without a stored list, it verifies and hashes the image.
-func (s *Store) chunksOf(ctx context.Context, img *Image, f *os.File) (*chunkedFile, error) {
+func (s *Store) chunksOf(ctx context.Context, img *Image, f *os.File) (*ChunkedFile, error) {
 	if c := storedChunks(img, f); c != nil {
 		return c, nil
 	}
@@ -131,14 +152,14 @@ func (s *Store) chunksOf(ctx context.Context, img *Image, f *os.File) (*chunkedF
 	if err != nil {
 		return nil, err
 	}
-	_ = s.replace(filepath.Join(filepath.Dir(f.Name()), chunksFile), list.encode()) // otherwise the next call hashes the image again
-	c := newChunkedFile(f, list)
+	_ = s.ReplaceFile(filepath.Join(filepath.Dir(f.Name()), chunksFile), list.encode()) // otherwise the next call hashes the image again
+	c := NewChunkedFile(f, list)
 	c.image = img.Digest
 	return c, nil
 }
 
 // listChunks hashes an image, except for the chunks that known has by offset.
-func listChunks(ctx context.Context, f *os.File, known map[int64]chunkID) (list chunkList, err error) {
+func listChunks(ctx context.Context, f *os.File, known map[int64]chunkID) (list ChunkList, err error) {
 	info, err := f.Stat()
 	if err != nil {
 		return nil, err

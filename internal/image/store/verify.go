@@ -1,13 +1,9 @@
-package image
+package store
 
 import (
 	"context"
-	"crypto/sha256"
-	"encoding/hex"
 	"errors"
 	"fmt"
-	"io"
-	"math"
 	"os"
 
 	"golang.org/x/sys/unix"
@@ -41,13 +37,11 @@ func (s *Store) verifyDigest(ctx context.Context, img *Image, f *os.File) error 
 
 // hashImage reads a whole image and returns its digest.
 func hashImage(ctx context.Context, f *os.File, chunked bool) (string, error) {
-	if chunked {
-		list, err := listChunks(ctx, f, nil)
-		return list.digest(), conflictIfInvalid(err)
+	if !chunked {
+		return hashWholeFile(ctx, f)
 	}
-	sum := sha256.New()
-	_, err := io.CopyBuffer(sum, &cancelReader{ctx: ctx, r: io.NewSectionReader(f, 0, math.MaxInt64)}, make([]byte, copyBytes))
-	return "sha256:" + hex.EncodeToString(sum.Sum(nil)), err
+	list, err := listChunks(ctx, f, nil)
+	return list.digest(), conflictIfInvalid(err)
 }
 
 // conflictIfInvalid treats unreadable metadata like a wrong digest.
@@ -66,16 +60,16 @@ func (s *Store) checkImage(ctx context.Context, digest string) error {
 	}
 	defer func() { _ = f.Close() }() // read-only
 	if c := storedChunks(&img, f); c != nil {
-		return s.checkFile(ctx, c)
+		return s.CheckFile(ctx, c)
 	}
 	return s.verifyDigest(ctx, &img, f)
 }
 
-// checkFile compares a whole file with its checksums.
-func (s *Store) checkFile(ctx context.Context, c *chunkedFile) error {
+// CheckFile compares a whole file with its checksums. Errors: ErrConflict for damage.
+func (s *Store) CheckFile(ctx context.Context, c *ChunkedFile) error {
 	v := s.newVerifier()
 	defer v.close()
-	return v.check(ctx, c, Range{Bytes: c.size()})
+	return v.check(ctx, c, Range{Bytes: c.Size()})
 }
 
 // verifier compares chunks with their checksums. With reflinks it bypasses the page cache, because a clone gets what the disk has.
@@ -99,8 +93,8 @@ func (v *verifier) close() {
 }
 
 // check verifies a range of whole chunks, and marks a damaged image. Errors: ErrConflict for damage.
-func (v *verifier) check(ctx context.Context, c *chunkedFile, r Range) error {
-	list, err := c.slice(r.Off, r.Bytes)
+func (v *verifier) check(ctx context.Context, c *ChunkedFile, r Range) error {
+	list, err := c.Slice(r.Off, r.Bytes)
 	if err != nil {
 		return err
 	}
@@ -124,7 +118,7 @@ func (v *verifier) check(ctx context.Context, c *chunkedFile, r Range) error {
 	return nil
 }
 
-func (v *verifier) damage(ctx context.Context, c *chunkedFile, at int64) error {
+func (v *verifier) damage(ctx context.Context, c *ChunkedFile, at int64) error {
 	why := fmt.Sprintf("the chunk at offset %d does not match its checksum", at)
 	if c.image == "" {
 		return errdefs.Conflictf("%s", why)

@@ -1,4 +1,4 @@
-package image
+package store
 
 import (
 	"context"
@@ -27,22 +27,21 @@ type clonedRange struct {
 	tree.Extent
 	at int64
 	// seed is set if the range has not been verified.
-	seed *chunkedFile
+	seed *ChunkedFile
 }
 
-// chunkWriter writes an image or a layer's data, and lists its chunks. It does not read cloned ranges, and does not write chunks that a
+// ChunkWriter writes an image or a layer's data, and lists its chunks. It does not read cloned ranges, and does not write chunks that a
 // seed has.
-type chunkWriter struct {
+type ChunkWriter struct {
 	file  *os.File
-	seeds seedIndex
+	seeds *Seeds
 	store *Store
 	claim diskclaim.Claim
 	// sources are the verified files that Clone accepts.
-	sources []*chunkedFile
-	// added is the number of bytes that finish could not share.
-	added int64
+	sources []*ChunkedFile
+	added   int64
 
-	list chunkList
+	list ChunkList
 	// at is the end of the listed chunks, and flushed the offset up to which writeback has been started.
 	at, flushed int64
 	// chunk is the incomplete chunk. pending is unwritten data, which ends at the offset at.
@@ -50,17 +49,18 @@ type chunkWriter struct {
 	// next continues the current match with a seed, which has matched bytes.
 	next    seedChunk
 	matched int64
-	// clones are deferred to finish, because a reflink waits for the writes before it.
+	// clones are deferred to Finish, because a reflink waits for the writes before it.
 	clones []clonedRange
 }
 
-func (s *Store) newChunkWriter(ctx context.Context, f *os.File, seeds seedIndex) *chunkWriter {
+// NewChunkWriter returns a writer to an empty file. seeds may be nil. The writes use the disk claim of ctx.
+func (s *Store) NewChunkWriter(ctx context.Context, f *os.File, seeds *Seeds) *ChunkWriter {
 	_ = f.Truncate(presize) // only an optimization
-	return &chunkWriter{store: s, claim: diskclaim.From(ctx), file: f, seeds: seeds, chunk: make([]byte, 0, maxChunk)}
+	return &ChunkWriter{store: s, claim: diskclaim.From(ctx), file: f, seeds: seeds, chunk: make([]byte, 0, maxChunk)}
 }
 
 // Write implements io.Writer.
-func (w *chunkWriter) Write(p []byte) (done int, err error) {
+func (w *ChunkWriter) Write(p []byte) (done int, err error) {
 	for done < len(p) && err == nil {
 		n := min(len(p)-done, maxChunk-len(w.chunk))
 		w.chunk = append(w.chunk, p[done:done+n]...)
@@ -71,8 +71,8 @@ func (w *chunkWriter) Write(p []byte) (done int, err error) {
 	return done, err
 }
 
-// addFile appends a file's contents and returns their offset.
-func (w *chunkWriter) addFile(r io.Reader, size int64) (off int64, err error) {
+// AddFile appends a file's contents and returns their offset.
+func (w *ChunkWriter) AddFile(r io.Reader, size int64) (off int64, err error) {
 	for off = w.at; size > 0 && err == nil; size -= maxChunk {
 		w.chunk = w.chunk[:min(size, maxChunk)]
 		if _, err = io.ReadFull(r, w.chunk); err == nil {
@@ -83,7 +83,7 @@ func (w *chunkWriter) addFile(r io.Reader, size int64) (off int64, err error) {
 }
 
 // Cut implements erofs.Cutter. It pads the current chunk to whole blocks and completes it.
-func (w *chunkWriter) Cut() error {
+func (w *ChunkWriter) Cut() error {
 	if len(w.chunk) == 0 {
 		return nil
 	}
@@ -92,7 +92,7 @@ func (w *chunkWriter) Cut() error {
 	id, size := chunkIDOf(data), int64(len(data))
 	w.chunk, w.list = w.chunk[:0], append(w.list, id[:]...)
 	if !w.next.is(id) {
-		w.next, w.matched = w.seeds[seedKey(id)], 0
+		w.next, w.matched = w.seeds.find(id), 0
 	}
 	if !w.next.is(id) {
 		w.pending, w.at = append(w.pending, data...), w.at+size
@@ -122,12 +122,12 @@ func (w *chunkWriter) Cut() error {
 }
 
 // Clone implements erofs.Cloner.
-func (w *chunkWriter) Clone(_ context.Context, src *os.File, off, size int64) error {
-	i := slices.IndexFunc(w.sources, func(c *chunkedFile) bool { return c.file == src })
+func (w *ChunkWriter) Clone(_ context.Context, src *os.File, off, size int64) error {
+	i := slices.IndexFunc(w.sources, func(c *ChunkedFile) bool { return c.file == src })
 	if i < 0 {
 		return fmt.Errorf("%s is not a source of the image", src.Name())
 	}
-	list, err := w.sources[i].slice(off, size)
+	list, err := w.sources[i].Slice(off, size)
 	if err := errors.Join(err, w.Cut()); err != nil {
 		return err
 	}
@@ -135,13 +135,13 @@ func (w *chunkWriter) Clone(_ context.Context, src *os.File, off, size int64) er
 	return w.share(tree.Extent{File: src, Off: off, Bytes: size}, nil)
 }
 
-func (w *chunkWriter) share(e tree.Extent, seed *chunkedFile) error {
+func (w *ChunkWriter) share(e tree.Extent, seed *ChunkedFile) error {
 	err := w.writePending()
 	w.clones, w.at = append(w.clones, clonedRange{e, w.at, seed}), w.at+e.Bytes
 	return err
 }
 
-func (w *chunkWriter) writePending() error {
+func (w *ChunkWriter) writePending() error {
 	if err := w.claim.Use(int64(len(w.pending))); err != nil {
 		return err
 	}
@@ -153,18 +153,18 @@ func (w *chunkWriter) writePending() error {
 	return err
 }
 
-// finish completes the file and syncs it. Without reflinks, it copies the cloned ranges.
-func (w *chunkWriter) finish(ctx context.Context) error {
+// Finish completes the file and syncs it. Without reflinks, it copies the cloned ranges. Errors: ErrBadSeed.
+func (w *ChunkWriter) Finish(ctx context.Context) error {
 	if err := errors.Join(w.Cut(), w.writePending(), w.file.Truncate(w.at), w.file.Sync()); err != nil {
 		return err
 	}
-	out := &imageWriter{file: w.file, unhashed: true, claim: w.claim}
+	out := &FileWriter{file: w.file, unhashed: true, claim: w.claim}
 	v := w.store.newVerifier()
 	defer v.close()
 	for _, c := range w.clones {
 		if c.seed != nil {
 			if err := v.check(ctx, c.seed, Range{c.Off, c.Bytes}); err != nil {
-				return fmt.Errorf("%w: %s", errBadSeed, err.Error())
+				return fmt.Errorf("%w: %s", ErrBadSeed, err.Error())
 			}
 		}
 		out.at = c.at
@@ -175,3 +175,9 @@ func (w *chunkWriter) finish(ctx context.Context) error {
 	w.added = w.at - out.shared
 	return w.file.Sync()
 }
+
+// File returns the file and its chunks, after Finish.
+func (w *ChunkWriter) File() *ChunkedFile { return NewChunkedFile(w.file, w.list) }
+
+// Added returns the number of bytes that Finish could not share.
+func (w *ChunkWriter) Added() int64 { return w.added }

@@ -1,4 +1,4 @@
-package image
+package store
 
 import (
 	"context"
@@ -36,8 +36,8 @@ func (c *catalog) get(digest string) *Image {
 	return c.images[digest]
 }
 
-// records returns the stored images in no order. The caller must not modify them, or hold recordMu.
-func (s *Store) records(ctx context.Context) []*Image {
+// Records returns the stored images in no order. The caller must not modify them. Precondition: recordMu is not held.
+func (s *Store) Records(ctx context.Context) []*Image {
 	s.catalog.load.Do(func() {
 		s.recordMu.Lock()
 		defer s.recordMu.Unlock()

@@ -1,19 +1,47 @@
-package image
+package store
 
 import (
 	"bytes"
 	"encoding/json"
 	"errors"
 	"io"
+	"log/slog"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 	"time"
 
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
+	"github.com/cloister-dev/cloister/internal/image/tree"
 )
+
+func newStore(t *testing.T) *Store {
+	t.Helper()
+	s, err := New(Config{Dir: t.TempDir(), Logger: slog.New(slog.DiscardHandler), Limits: tree.DefaultLimits()})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return s
+}
+
+// stored adds a small image with the record of a composed one.
+func stored(t *testing.T, s *Store) Image {
+	t.Helper()
+	files, dir := tree.New(s.cfg.Limits), filepath.Join(s.TempDir(), "image")
+	img := Image{CreatedAt: time.Unix(1, 0).UTC(), Base: "base", Layers: []string{"layer"}}
+	err := errors.Join(files.WriteFile("/file", bytes.Repeat([]byte("data"), 5000), tree.Attr{Perm: 0o644}),
+		s.Write(t.Context(), dir, &img, Contents{Root: files.Root, Progress: func(_, _ int64) {}}))
+	if err == nil {
+		img, _, err = s.Publish(t.Context(), dir, img)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	return img
+}
 
 // exported returns an image of a store with its bytes.
 func exported(t *testing.T, s *Store, digest string) (Image, []byte) {
@@ -50,10 +78,10 @@ func get(t *testing.T, s *Store, img *Image, raw []byte) (Image, error) {
 }
 
 func TestImportOfImage(t *testing.T) {
-	from := newStore(t, nil)
-	made := composed(t, from)
+	from := newStore(t)
+	made := stored(t, from)
 	img, raw := exported(t, from, made.Digest)
-	to := newStore(t, nil)
+	to := newStore(t)
 	im := startImport(t, to, img.Digest)
 	if _, err := to.Import(t.Context(), img.Digest); !errors.Is(err, errdefs.ErrConflict) {
 		t.Errorf("concurrent import: %v", err)
@@ -83,8 +111,8 @@ func TestImportOfImage(t *testing.T) {
 	if err := to.Verify(t.Context(), img.Digest); err != nil {
 		t.Error(err)
 	}
-	if diff := cmp.Diff(describe(t, from, img.Digest), describe(t, to, img.Digest)); diff != "" {
-		t.Errorf("contents (-original +copy):\n%s", diff)
+	if _, copied := exported(t, to, img.Digest); !bytes.Equal(raw, copied) {
+		t.Error("the copy differs from the original")
 	}
 	assertNoPartial(t, to)
 }
@@ -100,9 +128,9 @@ func assertNoPartial(t *testing.T, s *Store) {
 }
 
 func TestImportOfWrongImage(t *testing.T) {
-	from := newStore(t, nil)
-	img, raw := exported(t, from, base(t, from).Digest)
-	to := newStore(t, nil)
+	from := newStore(t)
+	img, raw := exported(t, from, stored(t, from).Digest)
+	to := newStore(t)
 	bad := bytes.Clone(raw)
 	bad[len(bad)/3] ^= 1
 	if _, err := get(t, to, &img, bad); !errors.Is(err, errdefs.ErrConflict) {
@@ -111,7 +139,7 @@ func TestImportOfWrongImage(t *testing.T) {
 	assertNoPartial(t, to)
 	im := startImport(t, to, img.Digest)
 	other := img
-	other.Digest = "sha256:" + hex64()
+	other.Digest = "sha256:" + strings.Repeat("0a", 32)
 	if _, err := im.Receive(t.Context(), &other, bytes.NewReader(raw)); !errors.Is(err, errdefs.ErrInvalid) {
 		t.Errorf("different digest: %v", err)
 	}
@@ -130,9 +158,9 @@ func TestImportOfWrongImage(t *testing.T) {
 }
 
 func TestSweepPartial(t *testing.T) {
-	from := newStore(t, nil)
-	img, raw := exported(t, from, base(t, from).Digest)
-	to := newStore(t, nil)
+	from := newStore(t)
+	img, raw := exported(t, from, stored(t, from).Digest)
+	to := newStore(t)
 	im := startImport(t, to, img.Digest)
 	if _, err := im.Receive(t.Context(), &img, bytes.NewReader(raw[:100])); !errors.Is(err, errdefs.ErrUnavailable) {
 		t.Fatal(err)
@@ -155,7 +183,7 @@ func TestSweepPartial(t *testing.T) {
 }
 
 func FuzzParseRecord(f *testing.F) {
-	raw, err := json.Marshal(Image{Digest: "sha256:" + hex64(), Bytes: 1})
+	raw, err := json.Marshal(Image{Digest: "sha256:" + strings.Repeat("0a", 32), Bytes: 1})
 	if err != nil {
 		f.Fatal(err)
 	}
