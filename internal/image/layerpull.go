@@ -20,6 +20,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/image/erofs"
 	"github.com/cloister-dev/cloister/internal/image/store"
 	"github.com/cloister-dev/cloister/internal/image/tree"
+	"github.com/cloister-dev/cloister/internal/lib/fair"
 )
 
 const (
@@ -163,7 +164,7 @@ func (p *pull) charge(e *tree.Entry) error {
 
 // download adds a layer to the cache.
 func (p *pull) download(ctx context.Context, l layer) (*unpackedLayer, error) {
-	release, err := p.store.pulls.acquireSlot(ctx, p.req.Project)
+	release, err := p.store.downloads.Acquire(ctx, fair.Request[types.Project]{Key: p.req.Project})
 	if err != nil {
 		return nil, err
 	}

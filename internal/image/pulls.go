@@ -6,7 +6,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/image/store"
 )
 
@@ -22,9 +21,6 @@ type pulls struct {
 	mu sync.Mutex
 	// pending is in the order of arrival.
 	pending []*pendingPull
-	// downloads has the project of each download. freed, if not nil, is closed when one ends.
-	downloads []types.Project
-	freed     chan struct{}
 }
 
 type pendingPull struct {
@@ -72,44 +68,4 @@ func (p *pendingPull) await(ctx context.Context) {
 	case <-ctx.Done():
 	case <-time.After(siblingWait):
 	}
-}
-
-// acquireSlot waits until a project may start a download.
-func (ps *pulls) acquireSlot(ctx context.Context, project types.Project) (release func(), err error) {
-	for freed := ps.trySlot(project); freed != nil; freed = ps.trySlot(project) {
-		select {
-		case <-freed:
-		case <-ctx.Done():
-			return nil, context.Cause(ctx)
-		}
-	}
-	return func() {
-		ps.mu.Lock()
-		defer ps.mu.Unlock()
-		i := slices.Index(ps.downloads, project)
-		if ps.downloads = slices.Delete(ps.downloads, i, i+1); ps.freed != nil {
-			close(ps.freed)
-			ps.freed = nil
-		}
-	}, nil
-}
-
-// trySlot takes a slot and returns nil, or returns what to wait for.
-func (ps *pulls) trySlot(project types.Project) <-chan struct{} {
-	ps.mu.Lock()
-	defer ps.mu.Unlock()
-	own := 0
-	for _, p := range ps.downloads {
-		if p == project {
-			own++
-		}
-	}
-	if len(ps.downloads) < maxDownloads && own < maxDownloads/2 {
-		ps.downloads = append(ps.downloads, project)
-		return nil
-	}
-	if ps.freed == nil {
-		ps.freed = make(chan struct{})
-	}
-	return ps.freed
 }

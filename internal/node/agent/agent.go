@@ -13,6 +13,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/engine"
+	"github.com/cloister-dev/cloister/internal/lib/fair"
 	"github.com/cloister-dev/cloister/internal/node/artifacts"
 	"github.com/cloister-dev/cloister/internal/node/builder"
 	"github.com/cloister-dev/cloister/internal/node/hostinfo"
@@ -102,7 +103,8 @@ func assemble(cfg Config, d *Deps) *Agent {
 	a.guests = &guests{
 		used:     cputime.NewMeter(),
 		registry: rg, hooks: guestHooks{died: a.died, keepFiles: a.keepFiles},
-		engine: d.Engine, cpu: d.CPU, network: d.Network, dial: d.Dial, limiter: newStartLimiter(cfg.MaxStarting, cfg.MaxWaiting), volumes: a.Manager, sentries: d.Sentries,
+		engine: d.Engine, cpu: d.CPU, network: d.Network, dial: d.Dial, volumes: a.Manager, sentries: d.Sentries,
+		limiter: fair.NewSemaphore[types.Project](fair.Limits{Slots: cfg.MaxStarting, MaxQueued: cfg.MaxWaiting}),
 	}
 	a.artifacts = artifacts.New(artifacts.Config{
 		Node: rg.node, Sandboxes: artifactUsers{rg}, Journal: d.Journal, Images: d.Images, Checkpoints: d.Snapshots, Log: d.Logger,

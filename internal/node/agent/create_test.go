@@ -203,7 +203,7 @@ func TestQueueIsBounded(t *testing.T) {
 			wg.Go(func() { n.create() })
 		}
 		synctest.Wait()
-		if waiting, _ := n.guests.limiter.waiting(); waiting != 2 {
+		if waiting, _ := n.guests.limiter.Waiting(); waiting != 2 {
 			t.Errorf("%d creates are queued, want 2", waiting)
 		}
 		if _, err := n.Create(t.Context(), request()); !errors.Is(err, errdefs.ErrExhausted) {

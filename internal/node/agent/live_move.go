@@ -116,10 +116,11 @@ func (mv *mover) isTarget(ctx context.Context, targets []types.NodeID) bool {
 //
 // Preconditions: the caller holds in.op.
 func (mv *mover) loadGuest(ctx context.Context, in *instance, departed int64, peers []transfer.Peer) (moved int64, err error) {
-	if err := mv.guests.limiter.acquire(ctx, in.record().Project, false); err != nil {
+	release, err := mv.guests.acquireSlot(ctx, in, false)
+	if err != nil {
 		return 0, err
 	}
-	defer mv.guests.limiter.release()
+	defer release()
 	r := in.record()
 	box := manifestOf(&r, types.CheckpointMemory)
 	stream, err := mv.artifacts.Transfers.Guest(ctx, &box, departed, peers)

@@ -160,7 +160,7 @@ func (c *collector) Collect(ch chan<- prometheus.Metric) {
 	send(descWarm, float64(filling), "filling")
 	send(descParked, float64(c.a.guests.sentryPool.State().All))
 	send(descParkBytes, float64(c.a.guests.sentryPool.Bytes()))
-	waiting, age := c.a.guests.limiter.waiting()
+	waiting, age := c.a.guests.limiter.Waiting()
 	send(descQueue, float64(waiting))
 	send(descQueueAge, age.Seconds())
 	send(descContended, c.a.guests.cpu.Contention())

@@ -315,7 +315,7 @@ func (n *node) verify() {
 	if got := n.jour.Totals().Allocated.Resources; got != sum {
 		n.m.t.Errorf("allocated %+v, records add up to %+v", got, sum)
 	}
-	if w, age := n.guests.limiter.waiting(); w != 0 {
+	if w, age := n.guests.limiter.Waiting(); w != 0 {
 		n.m.t.Errorf("%d creates are still queued, for %v", w, age)
 	}
 }

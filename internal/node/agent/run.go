@@ -47,7 +47,7 @@ func (a *Agent) reconcile(ctx context.Context) error {
 // observe returns the snapshot that Plan works on.
 func (a *Agent) observe(at time.Time) *reconcile.State {
 	l := a.journal.Totals()
-	waiting, _ := a.guests.limiter.waiting()
+	waiting, _ := a.guests.limiter.Waiting()
 	c := &a.cfg
 	s := &reconcile.State{
 		ServerEnforcesUntil: a.serverEnforcesUntil(),

@@ -166,7 +166,7 @@ func TestStartsTakeTurnsByProject(t *testing.T) {
 		}
 		synctest.Wait()
 		n.create()
-		if waiting, _ := n.guests.limiter.waiting(); waiting < 3 {
+		if waiting, _ := n.guests.limiter.Waiting(); waiting < 3 {
 			m.t.Errorf("the create has passed only %d of the other project", waiting)
 		}
 	})

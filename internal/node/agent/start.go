@@ -13,6 +13,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/engine"
+	"github.com/cloister-dev/cloister/internal/lib/fair"
 	"github.com/cloister-dev/cloister/internal/lib/retry"
 	"github.com/cloister-dev/cloister/internal/node/journal"
 	"github.com/cloister-dev/cloister/internal/node/volume"
@@ -28,7 +29,7 @@ type guests struct {
 	cpu         engine.CPUScheduler
 	network     network
 	dial        func(ctx context.Context, network, address string) (net.Conn, error)
-	limiter     *startLimiter
+	limiter     *fair.Semaphore[types.Project] // of cold starts
 	volumes     *volume.Manager
 	users       imageUsers
 	secret      atomic.Pointer[[]byte] // nil until it is known
@@ -68,13 +69,26 @@ func (gs *guests) start(ctx context.Context, in *instance, background bool, then
 	}
 }
 
+// acquireSlot waits for a start slot. Errors: ErrExhausted if the project's queue is full, or the cause of ctx.
+func (gs *guests) acquireSlot(ctx context.Context, in *instance, background bool) (release func(), err error) {
+	release, err = gs.limiter.Acquire(ctx, fair.Request[types.Project]{Key: in.record().Project, Background: background})
+	switch {
+	case errors.Is(err, fair.ErrQueueFull):
+		return nil, errdefs.Exhaustedf("the start queue is full (%d sandboxes): try again later, or raise starts-at-once", gs.cfg.MaxWaiting)
+	case err != nil:
+		return nil, fmt.Errorf("wait for a start slot: %w", err)
+	}
+	return release, nil
+}
+
 func (gs *guests) startOnce(ctx context.Context, in *instance, background bool, then func(context.Context, *guestConn) error) error {
 	ctx, done := in.interruptible(ctx)
 	defer done()
-	if err := gs.limiter.acquire(ctx, in.record().Project, background); err != nil {
+	release, err := gs.acquireSlot(ctx, in, background)
+	if err != nil {
 		return err
 	}
-	defer gs.limiter.release()
+	defer release()
 	defer gs.cpu.Prioritize(in.id, engine.GuestRunning)() // a background start too, because it occupies a slot
 	g, err := gs.boot(ctx, in)
 	if err != nil {

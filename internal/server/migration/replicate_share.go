@@ -1,11 +1,10 @@
 package migration
 
 import (
-	"cmp"
 	"maps"
-	"slices"
 
 	"github.com/cloister-dev/cloister/internal/core/types"
+	"github.com/cloister-dev/cloister/internal/lib/fair"
 )
 
 // spareSlots are for lanes without a running job, so that slow copies delay no other project and no other kind of job.
@@ -62,29 +61,22 @@ func (p *copyPlan) share() (jobs []Job) {
 	for l, use := range lanes {
 		projects[l.project] += use.running
 	}
-	rank := map[bool]int{false: 1}
-	before := func(i, j int) int {
-		x, y := p.jobs[i].lane, p.jobs[j].lane
-		return cmp.Or(rank[x.urgent]-rank[y.urgent], lanes[x].running-lanes[y].running, projects[x.project]-projects[y.project], lanes[x].turn-lanes[y].turn)
-	}
-	chosen := make([]bool, len(p.jobs))
+	chosen := map[*Job]bool{}
 	for free := p.limit; free > -spareSlots; free-- {
-		var waiting []int
-		for i := range p.jobs {
-			if !chosen[i] && (free > 0 || lanes[p.jobs[i].lane].running == 0) {
-				waiting = append(waiting, i)
-			}
-		}
-		if len(waiting) == 0 {
+		i := fair.Next(p.jobs, func(j *Job) (fair.Load, bool) {
+			use := lanes[j.lane]
+			load := fair.Load{Urgent: j.lane.urgent, Running: use.running, GroupRunning: projects[j.lane.project], Turn: use.turn}
+			return load, !chosen[j] && (free > 0 || use.running == 0)
+		})
+		if i < 0 {
 			break
 		}
-		i := slices.MinFunc(waiting, before)
 		l := p.jobs[i].lane
-		chosen[i], lanes[l] = true, laneUse{running: lanes[l].running + 1, turn: lanes[l].turn}
+		chosen[&p.jobs[i]], lanes[l] = true, laneUse{running: lanes[l].running + 1, turn: lanes[l].turn}
 		projects[l.project]++
 	}
 	for i := range p.jobs {
-		if chosen[i] {
+		if chosen[&p.jobs[i]] {
 			jobs = append(jobs, p.jobs[i])
 		}
 	}

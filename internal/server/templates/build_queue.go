@@ -1,13 +1,13 @@
 package templates
 
 import (
-	"math"
 	"slices"
 
 	"google.golang.org/protobuf/proto"
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
+	"github.com/cloister-dev/cloister/internal/lib/fair"
 	"github.com/cloister-dev/cloister/internal/server/cluster"
 )
 
@@ -86,13 +86,13 @@ func (b *Builds) promote() {
 func (b *Builds) fill(pull bool) {
 	for len(b.waiting) > 0 {
 		running, all := b.running(pull)
-		next, load := -1, math.MaxInt
-		for i := range b.waiting {
-			if t := b.known[b.waiting[i].build]; t.pull == pull && running[t.project] < load {
-				next, load = i, running[t.project]
-			}
-		}
-		if next < 0 || !cluster.WithinShare(load, all, b.limit()) {
+		limit := b.limit()
+		next := fair.Next(b.waiting, func(t *task) (fair.Load, bool) {
+			known := b.known[t.build]
+			own := running[known.project]
+			return fair.Load{Running: own}, known.pull == pull && cluster.WithinShare(own, all, limit)
+		})
+		if next < 0 {
 			return
 		}
 		b.known[b.waiting[next].build].queued = 0
