@@ -163,7 +163,7 @@ func (s *serverRole) config(ctx context.Context, plane *planeConfig) (server.Con
 	cfg := server.Config{
 		Templates: st, Nodes: st, Settings: st, Policies: st, Projects: st, Volumes: st, Networks: st, VMs: st, Workshops: st, Users: st,
 		Placements: st, Replicas: st, Intents: st, Pins: st, Stored: st, Secrets: st, Members: st, Tokens: st, Presences: st, Keys: keyring{st},
-		Formats: st, Agents: s.clients, NodeFiles: s.clients.files, DialGuest: s.clients.DialGuest, VMClients: s.clients.vmService,
+		Levels: st, Agents: s.clients, NodeFiles: s.clients.files, DialGuest: s.clients.DialGuest, VMClients: s.clients.vmService,
 		NetworkRange: d.cfg.Overlay(), NetworksPreallocate: d.launched != nil, NetworksUnencrypted: d.cfg.OverlayPlain, StorageClasses: classes,
 		VMSSHAddress: sshGatewayAddress(d.cfg), ImageDir: d.path("server", "images"), ConvertImage: vmm.Converter(d.path("server", "convert")), DebianImage: d.makeDebianDisk,
 		ReadImageHead: vmm.HeadReader(d.path("server", "convert")),

@@ -60,7 +60,7 @@ type Config struct {
 	Nodes     nodes.NodeRecords
 	Settings  nodes.SettingsRecords
 	Policies  nodes.PolicyRecords
-	Formats   nodes.FormatRecords // may be nil
+	Levels    nodes.LevelRecords // may be nil
 	// Projects stores the projects. If it is nil, as on a node, none can be created.
 	Projects projects.Records
 	Reserved projects.Reserved // optional
@@ -245,7 +245,7 @@ func New(ctx context.Context, cfg Config) (*Server, error) {
 	s.Nodes, err = nodes.New(ctx, nodes.Config{
 		Cluster: s.Cluster, Templates: s.Templates, Liveness: s.Liveness, Membership: s.Membership, Routing: s.Routing, Sandboxes: s.Sandboxes, Migration: s.Migration, Volumes: s.Volumes, Networks: s.Networks, VMs: s.VMs,
 		Records: cfg.Nodes, Settings: cfg.Settings, Policies: cfg.Policies, EgressCA: s.Injection.CACertificate,
-		Formats: cfg.Formats, Services: s.Projects.Services,
+		Levels: cfg.Levels, Services: s.Projects.Services,
 	})
 	if err != nil {
 		return nil, err

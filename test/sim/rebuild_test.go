@@ -130,7 +130,7 @@ func (r *restartable) start(tb testing.TB) (reported, stop func()) {
 // connect registers a node and sends its full report.
 func (r *restartable) connect(ctx context.Context, n *servertest.Node) (epoch int64, err error) {
 	resp, err := r.Nodes.Register(ctx, &nodev1.RegisterRequest{
-		NodeId: string(n.ID), Engines: []*nodev1.Engine{{Name: "gvisor"}}, Capacity: n.Load().GetCapacity(), ImageDigests: []string{servertest.BaseDigest}, Rights: types.SecurityLevel,
+		NodeId: string(n.ID), Engines: []*nodev1.Engine{{Name: "gvisor"}}, Capacity: n.Load().GetCapacity(), ImageDigests: []string{servertest.BaseDigest}, Level: int32(types.CurrentLevel),
 	})
 	var full nodev1.ReportRequest
 	if err := errors.Join(err, proto.Unmarshal(r.reports[n], &full)); err != nil {

@@ -2,10 +2,6 @@ package types
 
 import "time"
 
-// CapabilityCauses is the engine capability with which a node announces that it stores a sandbox's Cause, and that it can take over an ended
-// sandbox without running it.
-const CapabilityCauses = "causes"
-
 // Cause is why a sandbox does not execute. It is empty while the sandbox does.
 type Cause string
 

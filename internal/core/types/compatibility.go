@@ -13,51 +13,21 @@ type Compatibility struct {
 	EngineVersion string `json:"engine_version,omitempty"`
 	// CPUFeatures are the sorted flags from /proc/cpuinfo.
 	CPUFeatures []string `json:"cpu_features,omitempty"`
-	// SecurityLevel is the node's security level. A node with a lower level cannot protect the secrets in the checkpoint.
-	SecurityLevel int `json:"rights,omitempty"`
-	// FiltersEgress means that the node enforces outbound rules. NeedsFilter means that the sandbox has such rules.
-	FiltersEgress bool `json:"-"`
-	NeedsFilter   bool `json:"needs_filter,omitempty"`
-	// BuildsStages means that the node has CapabilityStages. NeedsStages means that a build requires it.
-	BuildsStages bool `json:"-"`
-	NeedsStages  bool `json:"-"`
-	// FiltersBuildEnv means that the node has CapabilityBuildEnv. NeedsBuildEnv means that a build requires it.
-	FiltersBuildEnv bool `json:"-"`
-	NeedsBuildEnv   bool `json:"-"`
-	// Recovers means that the node has CapabilityRecovery. NeedsRecovery means that the sandbox requires it.
-	Recovers      bool `json:"-"`
-	NeedsRecovery bool `json:"needs_recovery,omitempty"`
-	// RunsStartup means that the node has CapabilityStartup. NeedsStartup means that the sandbox requires it.
-	RunsStartup  bool `json:"-"`
-	NeedsStartup bool `json:"-"`
-	// MountsSubPaths means that the node has CapabilitySubPaths. NeedsSubPaths means that the sandbox requires it.
-	MountsSubPaths bool `json:"-"`
-	NeedsSubPaths  bool `json:"needs_sub_paths,omitempty"`
+	// Level is the level of the host that the value describes. Needs has the features that a checkpoint or a request requires.
+	Level Level    `json:"-"`
+	Needs Features `json:"needs,omitempty"`
 	// GVisorKVM means that the node has CapabilityGVisorKVM. Such a node also restores the checkpoints of other nodes.
 	GVisorKVM bool `json:"gvisor_kvm,omitempty"`
 }
-
-// CapabilityEgress is the engine capability with which a node announces that it enforces outbound rules.
-const CapabilityEgress = "egress_rules"
-
-// CapabilityStages is the engine capability with which a node announces that its builds support stages, mounts and services.
-const CapabilityStages = "build_stages"
-
-// CapabilityBuildEnv is the engine capability with which a node announces that it omits build-only variables from templates.
-const CapabilityBuildEnv = "build_env"
-
-// CapabilityStartup is the engine capability with which a node announces that it runs GuestSettings.Startup.
-const CapabilityStartup = "startup"
 
 // CapabilityGVisorKVM is the engine capability with which a node announces that it uses gVisor's KVM platform.
 const CapabilityGVisorKVM = "kvm_platform"
 
 // Compatibility returns the properties that a checkpoint created on the node depends on.
 func (n *Node) Compatibility() *Compatibility {
-	m := &Compatibility{
-		Architecture: n.Architecture, CPUFeatures: slices.Sorted(slices.Values(n.CPUFeatures)), SecurityLevel: n.SecurityLevel, FiltersEgress: n.FiltersEgress,
-		BuildsStages: n.BuildsStages, GVisorKVM: n.GVisorKVM, Recovers: n.Recovers, RunsStartup: n.RunsStartup, MountsSubPaths: n.MountsSubPaths,
-		FiltersBuildEnv: n.FiltersBuildEnv,
+	m := &Compatibility{Architecture: n.Architecture, CPUFeatures: slices.Sorted(slices.Values(n.CPUFeatures)), Level: n.Level, GVisorKVM: n.GVisorKVM}
+	if n.Has(FeatureOwnTokens) { // its checkpoints contain secrets that an older node cannot protect
+		m.Needs = m.Needs.With(FeatureOwnTokens)
 	}
 	if len(n.Engines) > 0 {
 		m.Engine, m.EngineVersion = n.Engines[0], n.EngineVersions[n.Engines[0]]
@@ -70,10 +40,19 @@ func (m *Compatibility) CanRestore(source *Compatibility) bool {
 	if m == nil || source == nil || m == source {
 		return true
 	}
-	return same(m.Architecture, source.Architecture) && same(m.Engine, source.Engine) && m.runs(source) &&
-		m.lacks(source) == "" && m.SecurityLevel >= source.SecurityLevel && (m.FiltersEgress || !source.NeedsFilter) &&
-		(m.BuildsStages || !source.NeedsStages) && (m.GVisorKVM || !source.GVisorKVM) && (m.Recovers || !source.NeedsRecovery) &&
-		(m.RunsStartup || !source.NeedsStartup) && (m.MountsSubPaths || !source.NeedsSubPaths) && (m.FiltersBuildEnv || !source.NeedsBuildEnv)
+	_, tooOld := source.Needs.firstAbove(m.Level)
+	return !tooOld && same(m.Architecture, source.Architecture) && same(m.Engine, source.Engine) && m.runs(source) &&
+		m.lacks(source) == "" && (m.GVisorKVM || !source.GVisorKVM)
+}
+
+// Needing returns the properties with one more required feature. m may be nil.
+func (m *Compatibility) Needing(f Feature) *Compatibility {
+	var own Compatibility
+	if m != nil {
+		own = *m
+	}
+	own.Needs = own.Needs.With(f)
+	return &own
 }
 
 // WithRules returns the properties that a sandbox with the given outbound rules depends on. m may be nil.
@@ -81,48 +60,30 @@ func (m *Compatibility) WithRules(rules *EgressRules) *Compatibility {
 	if !rules.NeedFilter() {
 		return m
 	}
-	var own Compatibility
-	if m != nil {
-		own = *m
-	}
-	own.NeedsFilter = true
-	return &own
-}
-
-// WithRecovery returns the properties that a sandbox with recovery points depends on. m may be nil.
-func (m *Compatibility) WithRecovery() *Compatibility {
-	var own Compatibility
-	if m != nil {
-		own = *m
-	}
-	own.NeedsRecovery = true
-	return &own
-}
-
-// WithStartup returns the properties that a sandbox depends on if it runs a start command at each boot. m may be nil.
-func (m *Compatibility) WithStartup() *Compatibility {
-	var own Compatibility
-	if m != nil {
-		own = *m
-	}
-	own.NeedsStartup = true
-	return &own
+	return m.Needing(FeatureEgressRules)
 }
 
 // ForBoot returns the properties that a sandbox depends on when it boots from saved files only.
 func (m *Compatibility) ForBoot() *Compatibility {
-	return &Compatibility{Architecture: m.Architecture, SecurityLevel: m.SecurityLevel}
+	boot := &Compatibility{Architecture: m.Architecture}
+	if m.Needs.Contains(FeatureOwnTokens) {
+		return boot.Needing(FeatureOwnTokens)
+	}
+	return boot
 }
 
-// Public returns the properties without the security level, for a template whose checkpoint contains no secrets.
+// Public returns the properties of a template's checkpoint, which contains no secrets.
 func (m *Compatibility) Public() *Compatibility {
-	if m == nil || m.SecurityLevel == 0 {
-		return m
+	if m == nil {
+		return nil
 	}
 	public := *m
-	public.SecurityLevel = 0
+	public.Needs = m.Needs.Without(FeatureOwnTokens)
 	return &public
 }
+
+// Needing returns the properties of a request that requires only a feature.
+func Needing(f Feature) *Compatibility { return new(Compatibility).Needing(f) }
 
 // Mismatch explains why this host cannot restore the checkpoint, or returns "" if it can.
 func (m *Compatibility) Mismatch(source *Compatibility) string {
@@ -137,20 +98,9 @@ func (m *Compatibility) Mismatch(source *Compatibility) string {
 		return fmt.Sprintf("does not fit the checkpoint: its %s is %s, but the checkpoint was created by %s", m.Engine, m.EngineVersion, source.EngineVersion)
 	case source.GVisorKVM && !m.GVisorKVM:
 		return "lacks the setting gvisor-kvm, with which the checkpoint was created"
-	case source.NeedsFilter && !m.FiltersEgress:
-		return "runs an earlier version, which cannot enforce outbound rules: upgrade it"
-	case source.NeedsStages && !m.BuildsStages:
-		return "runs an earlier version, which cannot build this template: upgrade it"
-	case source.NeedsBuildEnv && !m.FiltersBuildEnv:
-		return "runs an earlier version, which would give build-only variables to sandboxes: upgrade it"
-	case source.NeedsRecovery && !m.Recovers:
-		return "runs an earlier version, which has no recovery points: upgrade it"
-	case source.NeedsStartup && !m.RunsStartup:
-		return "runs an earlier version, which cannot run the template's start command at boot: upgrade it"
-	case source.NeedsSubPaths && !m.MountsSubPaths:
-		return "runs an earlier version, which cannot mount a subpath of a volume: upgrade it"
-	case m.SecurityLevel < source.SecurityLevel:
-		return "runs an earlier version, which cannot protect the sandbox's tokens and checkpoint copies: upgrade it"
+	}
+	if f, tooOld := source.Needs.firstAbove(m.Level); tooOld {
+		return f.Missing()
 	}
 	return fmt.Sprintf("does not fit the checkpoint: its CPU lacks %s, which the saved processes may use", m.lacks(source))
 }

@@ -32,12 +32,12 @@ func TestCompatibilityCanRestore(t *testing.T) {
 			t.Errorf("%s: %v, %q", tt.name, tt.at.CanRestore(made), got)
 		}
 	}
-	rights := func(n int) *Compatibility { return &Compatibility{SecurityLevel: n} }
-	if got := rights(1).Mismatch(rights(2)); rights(1).CanRestore(rights(2)) || !strings.Contains(got, "earlier version") {
-		t.Errorf("a node with a lower security level accepts the checkpoint: %q", got)
+	old, current := new(Node).Compatibility(), (&Node{Level: CurrentLevel}).Compatibility()
+	if got := old.Mismatch(current); old.CanRestore(current) || old.CanRestore(current.ForBoot()) || !strings.Contains(got, "earlier version") {
+		t.Errorf("a node that cannot protect secrets accepts the checkpoint: %q", got)
 	}
-	if !rights(2).CanRestore(rights(1)) || !rights(1).CanRestore(rights(2).Public()) {
-		t.Error("rejected although the security level is sufficient or irrelevant")
+	if !current.CanRestore(old) || !old.CanRestore(current.Public()) || !(&Node{Level: 2}).Compatibility().CanRestore(current) {
+		t.Error("rejected although the level is sufficient or irrelevant")
 	}
 	if !made.CanRestore(nil) {
 		t.Error("a checkpoint without compatibility data is rejected")

@@ -11,9 +11,6 @@ import (
 // KeyMounts is the metadata key with which a create request mounts volumes. Its value is a comma-separated list for ParseMount.
 const KeyMounts = LabelPrefix + "mounts"
 
-// CapabilitySubPaths is the engine capability with which a node announces that it honors VolumeMount.SubPath.
-const CapabilitySubPaths = "sub_paths"
-
 // ParseMount parses NAME[/SUBPATH]:PATH[:ro]. The result has no volume ID. Errors: ErrInvalid.
 func ParseMount(text string) (m VolumeMount, err error) {
 	source, at, _ := strings.Cut(text, ":")
@@ -39,10 +36,5 @@ func (m *Compatibility) WithMounts(mounts []VolumeMount) *Compatibility {
 	if !slices.ContainsFunc(mounts, func(v VolumeMount) bool { return v.SubPath != "" }) {
 		return m
 	}
-	var own Compatibility
-	if m != nil {
-		own = *m
-	}
-	own.NeedsSubPaths = true
-	return &own
+	return m.Needing(FeatureSubPaths)
 }

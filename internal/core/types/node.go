@@ -8,21 +8,6 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 )
 
-// SecurityLevel is this version's security level: how far it restricts what cluster members can do to each other. At level 1, a node sends a
-// migrating guest only to the nodes that the server specified, and encrypts copies in the bucket. At level 2, clients get tokens that no
-// node knows, once all proxies are also at level 2.
-const (
-	SecurityLevel = SecurityLevelTokens
-
-	SecurityLevelCopies = 1
-	SecurityLevelTokens = 2
-
-	// SecurityLevelHolders applies to proxies only. They accept tokens that are bound to a Holder.
-	SecurityLevelHolders = 3
-	// ProxySecurityLevel is the level that this version's proxies report.
-	ProxySecurityLevel = SecurityLevelHolders
-)
-
 // MaxRestart is how long requests wait for a daemon that restarts. It is below the SDKs' request timeout.
 const MaxRestart = 45 * time.Second
 

@@ -12,8 +12,6 @@ const (
 	KeyCheckpointEvery = LabelPrefix + "checkpoint-every"
 	// LabelEphemeral is "true" on a node whose host may disappear at any time.
 	LabelEphemeral = LabelPrefix + "ephemeral"
-	// CapabilityRecovery is the engine capability with which a node announces that it saves and restores recovery points.
-	CapabilityRecovery = "recovery_points"
 
 	// RecoveryPeriod is how long a lost or failed sandbox retains its recovery point.
 	RecoveryPeriod = 24 * time.Hour

@@ -167,24 +167,10 @@ type Node struct {
 	// CPUFeatures are the flags from /proc/cpuinfo. Machine is the host's physical resources, before overcommit and reserves.
 	CPUFeatures []string  `json:"cpu_features,omitempty"`
 	Machine     Resources `json:"machine,omitzero"`
-	// SecurityLevel is the security level of the node's version.
-	SecurityLevel int `json:"rights,omitempty"`
-	// FiltersEgress means that the node's version enforces outbound rules.
-	FiltersEgress bool `json:"filters_egress,omitempty"`
-	// BuildsStages means that the node has CapabilityStages.
-	BuildsStages bool `json:"builds_stages,omitempty"`
-	// FiltersBuildEnv means that the node has CapabilityBuildEnv.
-	FiltersBuildEnv bool `json:"filters_build_env,omitempty"`
+	// Level is the level of the node's version.
+	Level Level `json:"level,omitempty"`
 	// GVisorKVM means that the node has CapabilityGVisorKVM.
 	GVisorKVM bool `json:"gvisor_kvm,omitempty"`
-	// Recovers means that the node has CapabilityRecovery.
-	Recovers bool `json:"recovers,omitempty"`
-	// StoresCauses means that the node has CapabilityCauses.
-	StoresCauses bool `json:"stores_causes,omitempty"`
-	// RunsStartup means that the node has CapabilityStartup.
-	RunsStartup bool `json:"runs_startup,omitempty"`
-	// MountsSubPaths means that the node has CapabilitySubPaths.
-	MountsSubPaths bool `json:"mounts_sub_paths,omitempty"`
 	// Emulates means that the node runs VMs without KVM.
 	Emulates bool `json:"emulates,omitempty"`
 	// Projects are the projects that the node is dedicated to.

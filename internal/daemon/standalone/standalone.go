@@ -211,7 +211,7 @@ func (a *Node) Register(ctx context.Context, req *nodev1.RegisterRequest) (*node
 		NodeId: req.GetNodeId(), Name: req.GetName(), Version: req.GetVersion(), Architecture: req.GetArchitecture(), Kernel: req.GetKernel(),
 		Engines: req.GetEngines(), Capacity: req.GetCapacity(), Labels: req.GetLabels(), ImageDigests: req.GetImageDigests(),
 		CheckpointIds: a.store.knownBuilds(req.GetCheckpointIds()), CpuFeatures: req.GetCpuFeatures(), Machine: req.GetMachine(),
-		Rights: req.GetRights(), MissingEngines: req.GetMissingEngines(),
+		Level: req.GetLevel(), MissingEngines: req.GetMissingEngines(),
 	}
 	return c.Nodes.Register(ctx, own)
 }

@@ -80,7 +80,7 @@ func newSocket(t *testing.T) socket {
 	}
 	n.takeStale()
 	resp, err := n.Register(t.Context(), &nodev1.RegisterRequest{
-		NodeId: "aaaaaa", Name: "mine", Architecture: "amd64", Engines: []*nodev1.Engine{{Name: "gvisor", Capabilities: []string{types.CapabilityEgress}}}, Rights: int32(types.SecurityLevel),
+		NodeId: "aaaaaa", Name: "mine", Architecture: "amd64", Engines: []*nodev1.Engine{{Name: "gvisor"}}, Level: int32(types.CurrentLevel),
 		Capacity: &agentv1.Resources{MilliCpu: 1 << 40, MemoryBytes: 1 << 60, DiskBytes: 1 << 60}, ImageDigests: []string{servertest.BaseDigest},
 	})
 	if err != nil {

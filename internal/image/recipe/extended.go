@@ -8,7 +8,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 )
 
-// The types of step that only Dockerfiles produce. Nodes announce them with types.CapabilityStages.
+// The types of step that only Dockerfiles produce. They need types.FeatureBuildStages.
 const (
 	// Stage starts again from an image. Its arguments are a name and the image's sources; without sources it uses the build's base. The
 	// last stage becomes the template.

@@ -47,7 +47,7 @@ func TestPeerNeedsAGrantOnceTheUpgradeIsFinished(t *testing.T) {
 		_, err := others[0].fetch(box.Checkpoint, true, source)
 		others[0].m.check(err)
 
-		c.Server.Cluster.ImageFormat.Store(types.ImageFormat)
+		c.Server.Cluster.SetFinished(types.ClusterLevel)
 		servertest.Sleep(time.Minute)
 		if _, err := others[1].fetch(box.Checkpoint, true, source); err == nil || !strings.Contains(err.Error(), "no grant") {
 			c.t.Errorf("without a grant: got %v", err)

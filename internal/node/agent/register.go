@@ -33,11 +33,12 @@ func (a *reporter) register(ctx context.Context) (*registration, error) {
 		return nil, err
 	}
 	caps, c, withdrawals := a.guests.engine.Caps(), &a.cfg, a.withdrawals.Load()
+	rights, legacy := types.CurrentLevel.Legacy()
 	req := &nodev1.RegisterRequest{
 		NodeId: string(a.node), Name: c.Name, Version: c.Version, Architecture: c.Architecture, Kernel: c.Kernel,
-		Engines:  []*nodev1.Engine{{Name: caps.Name, Version: caps.Version, Capabilities: append(slices.Clone(caps.Capabilities), types.CapabilityEgress, types.CapabilityStages, types.CapabilityBuildEnv, types.CapabilityRecovery, types.CapabilityCauses, types.CapabilityStartup, types.CapabilitySubPaths)}},
+		Engines:  []*nodev1.Engine{{Name: caps.Name, Version: caps.Version, Capabilities: append(slices.Clone(caps.Capabilities), legacy...)}},
 		Capacity: wire.ResourcesToWire(a.journal.Totals().Capacity), Labels: c.Labels, MissingEngines: c.MissingEngines, Projects: c.Projects.Names(),
-		Address: c.address(), CpuFeatures: c.CPUFeatures, Machine: wire.ResourcesToWire(c.Machine), Rights: types.SecurityLevel,
+		Address: c.address(), CpuFeatures: c.CPUFeatures, Machine: wire.ResourcesToWire(c.Machine), Level: int32(types.CurrentLevel), Rights: rights,
 	}
 	for _, e := range c.Engines {
 		req.Engines = append(req.Engines, &nodev1.Engine{Name: e.Name, Version: e.Version, Capabilities: e.Capabilities})

@@ -115,7 +115,7 @@ func (t *Table) self() *proxyv1.Proxy {
 	t.mu.RLock()
 	defer t.mu.RUnlock()
 	return &proxyv1.Proxy{
-		Rights:  types.ProxySecurityLevel,
+		Rights:  int32(types.CurrentLevel),
 		Version: s.Version, Address: s.Address, StartedAt: timestamppb.New(s.Started), Connections: int32(min(s.Connections, 1<<30)), //nolint:gosec // bounded
 		Requests: int32(min(s.Requests, 1<<30)), Table: t.name, TableVersion: t.version, //nolint:gosec // bounded
 	}

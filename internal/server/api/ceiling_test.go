@@ -103,7 +103,7 @@ func TestRulesOfTemplatesAndWorkshops(t *testing.T) {
 		x.wantRules(t, `{"allow":["a.test","b.test"],`+injected, "PATCH /v1/sandboxes/"+id+"/egress", allowOnly("b.test"))
 
 		// An old node would give a build or a VM internet access.
-		c.Node.NoEgressFilter = true
+		c.Node.Level = 2
 		c.Join(t, c.Node)
 		const closed = `{"deny":["0.0.0.0/0"]}`
 		for request, body := range map[string]string{

@@ -83,7 +83,7 @@ func TestE2BTemplatePages(t *testing.T) {
 
 func TestOldNodeGetsNoBuildOnlyVariables(t *testing.T) {
 	cluster, c := newCaller(t)
-	cluster.Node.NoEgressFilter = true // it announces no capabilities
+	cluster.Node.Level = 2
 	cluster.Join(t, cluster.Node)
 	const body = `{"fromImage":"a","steps":[{"type":"ENV","args":["GH_TOKEN","made-up"]}]}`
 	for retain, want := range map[string]int{"": http.StatusAccepted, types.BuildEnvNonSecret: http.StatusServiceUnavailable} {

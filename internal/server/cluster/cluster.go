@@ -62,10 +62,6 @@ type Cluster struct {
 	Started time.Time
 	// Restoring is set while the store may be older than the nodes. See package restore.
 	Restoring atomic.Bool
-	// Upgraded is set while the cluster may write data that the previous release cannot read.
-	Upgraded atomic.Bool
-	// ImageFormat is the newest format that the cluster's images may have.
-	ImageFormat atomic.Int64
 	// BackupCreatedAt is the time of the backup of a pending restore. It is zero if that is unknown, and is set before requests are served.
 	BackupCreatedAt time.Time
 	// VolumeOf returns the record of a volume. It may be nil, and is set before requests are served.
@@ -110,6 +106,7 @@ type Cluster struct {
 	copySecret  []byte
 	grantSecret []byte
 	creations   creations
+	finished    atomic.Int64
 }
 
 // NewSandboxLocks returns locks whose waits fail with ErrUnavailable.

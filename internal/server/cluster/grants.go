@@ -16,9 +16,6 @@ import (
 // GrantKey returns the key with which a node verifies the grants of its peers.
 func (c *Cluster) GrantKey(source types.NodeID) grant.Key { return grant.KeyOf(c.grantSecret, source) }
 
-// RequiresGrants reports whether the upgrade to the first release with grants is finished. No version that a node reports undoes that.
-func (c *Cluster) RequiresGrants() bool { return c.ImageFormat.Load() > 1 }
-
 // granted returns a request whose peers have grants for the artifacts.
 func granted[Request interface {
 	proto.Message

@@ -11,19 +11,6 @@ import (
 	"github.com/cloister-dev/cloister/internal/server/scheduler"
 )
 
-// Outdated returns the names of the nodes whose types.Rights level is below want.
-func (f *NodeTable) Outdated(want int) []string {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	var out []string
-	for _, m := range f.members {
-		if m.record.SecurityLevel < want {
-			out = append(out, m.record.Name)
-		}
-	}
-	return out
-}
-
 // DiskPressure returns the node's last reported reason for disk pressure, or "" if it has none.
 func (f *NodeTable) DiskPressure(id types.NodeID) string {
 	f.mu.Lock()
@@ -321,6 +308,7 @@ func (f *NodeTable) Remove(id types.NodeID) {
 	f.views[last] = scheduler.Node{}
 	f.views = f.views[:last]
 	delete(f.at, id)
+	f.levels[f.members[id].record.Level]--
 	delete(f.members, id)
 }
 

@@ -81,7 +81,7 @@ func (p *PointRecords) All() map[types.SandboxID]PointRecord {
 func (p *PointRecords) retain(r types.Replica) {
 	box, _ := p.cluster.Index.Get(r.ID)
 	home, _ := p.cluster.Nodes.Record(r.Home)
-	if p.documents == nil || !home.Recovers || box.Checkpoint != r.Checkpoint {
+	if p.documents == nil || !home.Has(types.FeatureRecoveryPoints) || box.Checkpoint != r.Checkpoint {
 		return
 	}
 	box.RecoveryPoint = box.PausePoint()

@@ -16,7 +16,7 @@ import (
 func TestRulesKeepSandboxOffOldNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, old := servertest.NewCluster(t, withBucket), servertest.NewNode("oldold")
-		old.NoEgressFilter = true
+		old.Level = 2
 		req := servertest.MinuteRequest()
 		req.Timeout = time.Hour
 		plain := servertest.MustCreate(t, c, req)

@@ -99,7 +99,7 @@ func (mg *Migrator) MakeRoom(ctx context.Context, node types.NodeID, bytes int64
 		case !again:
 			return false, nil
 		}
-		p := copyPlan{copyView: &copyView{limits: mg.cluster.Limits, upgraded: mg.cluster.Upgraded.Load()}}
+		p := copyPlan{copyView: &copyView{limits: mg.cluster.Limits, upgraded: mg.cluster.Allows(types.FeatureBucketImages)}}
 		if p.templates, err = mg.templates.Select(ctx, templates.UsingAny(mg.cluster.Nodes.Images(node))...); err != nil {
 			return false, err
 		}

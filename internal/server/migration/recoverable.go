@@ -43,7 +43,7 @@ func (mg *Migrator) planRecoverable(ctx context.Context, box *types.Sandbox, onl
 	if err != nil {
 		return nil, err
 	}
-	ask.MadeOn, ask.Only = ask.MadeOn.WithRecovery(), cmp.Or(only, ask.Only)
+	ask.MadeOn, ask.Only = ask.MadeOn.Needing(types.FeatureRecoveryPoints), cmp.Or(only, ask.Only)
 	if needsCauses(box) {
 		mg.exceptOldNodes(&ask)
 	}
@@ -55,7 +55,7 @@ func (mg *Migrator) exceptOldNodes(ask *scheduler.Request) {
 		ask.Except = map[types.NodeID]bool{}
 	}
 	for _, n := range mg.cluster.Nodes.List(time.Now()) {
-		ask.Except[n.ID] = ask.Except[n.ID] || !n.StoresCauses
+		ask.Except[n.ID] = ask.Except[n.ID] || !n.Has(types.FeatureCauses)
 	}
 }
 

@@ -218,7 +218,7 @@ func (mg *Migrator) clusterView(now time.Time) *copyView {
 		now: now, paused: mg.cluster.Index.Paused(), records: mg.cluster.Records.AllReplicas(), limits: mg.cluster.Limits,
 		popular: mg.templates.Popular.Recent(now), lostAtHome: mg.cluster.Records.IsLostAtHome, restoring: mg.cluster.Restoring.Load(),
 		pointed: mg.cluster.Index.WithRecoveryPoints(), points: mg.cluster.Points.All(), sandbox: mg.cluster.Index.Get, homeOf: mg.cluster.HomeOf,
-		bucket: mg.cluster.Nodes.BucketImages(), upgraded: mg.cluster.Upgraded.Load(), outliveNode: mg.volumes.OutliveNode,
+		bucket: mg.cluster.Nodes.BucketImages(), upgraded: mg.cluster.Allows(types.FeatureBucketImages), outliveNode: mg.volumes.OutliveNode,
 		alive: func(id types.SandboxID) bool {
 			box, ok := mg.cluster.Index.Get(id)
 			return ok && !box.Gone()
@@ -241,7 +241,7 @@ func (mg *Migrator) clusterView(now time.Time) *copyView {
 	for _, n := range mg.cluster.Nodes.Summaries(now) {
 		v.nodes = append(v.nodes, nodeView{
 			id: n.ID, compat: n.Compat, ready: n.Ready, schedulable: n.Schedulable, lost: n.Lost, leaving: n.Leaving, lowDisk: n.LowDisk, has: n.Has, load: n.Load, labels: n.Labels, taints: n.Taints, engines: n.Engines, projects: n.Projects, reach: n.Reach,
-			replicas: maps.Clone(p.replicas[n.ID]), joined: now.Sub(p.joined[n.ID]) < joinedFor, firstSeen: p.joined[n.ID], storesCauses: mg.cluster.Nodes.RecordOf(n.ID).StoresCauses,
+			replicas: maps.Clone(p.replicas[n.ID]), joined: now.Sub(p.joined[n.ID]) < joinedFor, firstSeen: p.joined[n.ID], storesCauses: mg.cluster.Nodes.RecordOf(n.ID).Has(types.FeatureCauses),
 		})
 	}
 	return v
@@ -332,7 +332,7 @@ func (mg *Migrator) copyPaused(ctx context.Context, j Job) error {
 			return err
 		}
 		req := &agentv1.StoreRequest{CheckpointId: r.Checkpoint, Keys: mg.cluster.CopyKeys(r.Checkpoint)}
-		if len(mg.cluster.Nodes.Outdated(types.SecurityLevelCopies)) == 0 { // older nodes could not read an encrypted image, which other sandboxes share
+		if len(mg.cluster.Nodes.Lacking(types.FeatureEncryptedCopies)) == 0 { // older nodes could not read an encrypted image, which other sandboxes share
 			maps.Copy(req.Keys, mg.cluster.CopyKeys(r.ImageDigest))
 		}
 		if _, err := agent.Store(ctx, req); err != nil {

@@ -111,7 +111,7 @@ func (mg *Migrator) MoveGroup(ctx context.Context, g *Group, withLocal bool) err
 
 // resumeMember resumes a sandbox that MoveGroup has paused, unless its user has paused it too. Only a node of 0.4 needs the timeout.
 func (mg *Migrator) resumeMember(ctx context.Context, g *Group, id types.SandboxID, timeout time.Duration) error {
-	if mg.cluster.Nodes.RecordOf(g.Node).StoresCauses {
+	if mg.cluster.Nodes.RecordOf(g.Node).Has(types.FeatureCauses) {
 		return mg.sandboxes.Continue(ctx, id)
 	}
 	_, _, err := mg.sandboxes.Connect(ctx, id, sandboxes.ConnectRequest{Timeout: timeout})

@@ -243,7 +243,6 @@ func (ns *Manager) deleteNodeRecords(ctx context.Context, id types.NodeID) error
 		return err
 	}
 	ns.cluster.Nodes.Remove(id)
-	ns.updateFormat(0)
 	ns.migration.Replication.Forget(id)
 	for _, box := range ns.cluster.Index.OnNode(id, func(*cluster.Entry) bool { return true }) {
 		if ns.cluster.Points.Has(box) {

@@ -42,8 +42,8 @@ type Config struct {
 	Services *projects.Services
 	// EgressCA returns the certificate that sandboxes with header injection must trust.
 	EgressCA func(context.Context) (string, error)
-	// Formats is nil on a standalone node.
-	Formats FormatRecords
+	// Levels is nil on a standalone node.
+	Levels LevelRecords
 }
 
 // Manager manages the nodes of a cluster. It is safe for concurrent use.
@@ -63,9 +63,9 @@ type Manager struct {
 	records  NodeRecords
 	settings SettingsRecords
 	policies PolicyRecords
+	levels   LevelRecords
 	drains   *drains
 	egressCA func(context.Context) (string, error)
-	format   format
 	// registering is held for reading during a registration.
 	registering sync.RWMutex
 	// updating has a lock for each node whose settings are being written.
@@ -77,10 +77,9 @@ func New(ctx context.Context, cfg Config) (*Manager, error) {
 	ns := &Manager{
 		cluster: cfg.Cluster, templates: cfg.Templates, presence: cfg.Liveness, members: cfg.Membership, routing: cfg.Routing, sandboxes: cfg.Sandboxes,
 		migration: cfg.Migration, volumes: cfg.Volumes, networks: cfg.Networks, vms: cfg.VMs, records: cfg.Records, settings: cfg.Settings, policies: cfg.Policies, drains: newDrains(),
-		egressCA: cfg.EgressCA, services: cfg.Services,
-		format: format{records: cfg.Formats},
+		egressCA: cfg.EgressCA, services: cfg.Services, levels: cfg.Levels,
 	}
-	return ns, errors.Join(ns.loadPolicy(ctx), ns.loadFormat(ctx))
+	return ns, errors.Join(ns.loadPolicy(ctx), ns.loadLevel(ctx))
 }
 
 // Run checks heartbeats and runs drains until ctx is done.

@@ -55,7 +55,6 @@ func (ns *Manager) Register(ctx context.Context, req *nodev1.RegisterRequest) (*
 	if err != nil {
 		return nil, wire.ToConnectError(err)
 	}
-	ns.updateFormat(0)
 	if err := ns.records.PutNode(ctx, n); err != nil {
 		return nil, wire.ToConnectError(fmt.Errorf("record node %s: %w", n.ID, err))
 	}
@@ -70,9 +69,10 @@ func (ns *Manager) Register(ctx context.Context, req *nodev1.RegisterRequest) (*
 		Type: "node_registered", NodeID: n.ID, Message: fmt.Sprintf("node %s registered", n.Name),
 		Fields: map[string]string{"version": n.Version},
 	})
+	_, imageFormat := ns.cluster.Level().Formats()
 	return &nodev1.RegisterResponse{
 		Epoch: epoch, TokenSecret: ns.routing.Secret, TrustedSentries: ns.cluster.About.Sentries, EgressCa: egressCA, HonorsProjects: true,
-		RequireKvm: ns.cluster.Limits.RequireKVM, ImageFormat: ns.format.images.Load(), GrantKey: ns.cluster.GrantKey(n.ID), RequireGrants: ns.cluster.RequiresGrants(),
+		RequireKvm: ns.cluster.Limits.RequireKVM, ImageFormat: imageFormat, GrantKey: ns.cluster.GrantKey(n.ID), RequireGrants: ns.cluster.Finished().Has(types.FeatureGrants),
 	}, nil
 }
 
@@ -89,19 +89,14 @@ func nodeFromWire(w *nodev1.RegisterRequest) (types.Node, error) {
 	n := types.Node{
 		ID: types.NodeID(w.GetNodeId()), Name: w.GetName(), Version: w.GetVersion(), Architecture: w.GetArchitecture(),
 		Kernel: w.GetKernel(), Labels: w.GetLabels(), Capacity: wire.ResourcesFromWire(w.GetCapacity()),
-		Address: w.GetAddress(), CPUFeatures: w.GetCpuFeatures(), Machine: wire.ResourcesFromWire(w.GetMachine()), SecurityLevel: int(w.GetRights()),
+		Address: w.GetAddress(), CPUFeatures: w.GetCpuFeatures(), Machine: wire.ResourcesFromWire(w.GetMachine()), Level: types.Level(w.GetLevel()),
 	}
 	n.Name = cmp.Or(n.Name, string(n.ID))
 	n.MissingEngines, n.Projects = missingEngines(w.GetMissingEngines()), types.ParseDedication(w.GetProjects())
+	var capabilities []string
 	for _, e := range w.GetEngines() {
 		n.Engines = append(n.Engines, e.GetName())
-		n.FiltersEgress = n.FiltersEgress || slices.Contains(e.GetCapabilities(), types.CapabilityEgress)
-		n.BuildsStages = n.BuildsStages || slices.Contains(e.GetCapabilities(), types.CapabilityStages)
-		n.FiltersBuildEnv = n.FiltersBuildEnv || slices.Contains(e.GetCapabilities(), types.CapabilityBuildEnv)
-		n.Recovers = n.Recovers || slices.Contains(e.GetCapabilities(), types.CapabilityRecovery)
-		n.StoresCauses = n.StoresCauses || slices.Contains(e.GetCapabilities(), types.CapabilityCauses)
-		n.RunsStartup = n.RunsStartup || slices.Contains(e.GetCapabilities(), types.CapabilityStartup)
-		n.MountsSubPaths = n.MountsSubPaths || slices.Contains(e.GetCapabilities(), types.CapabilitySubPaths)
+		capabilities = append(capabilities, e.GetCapabilities()...)
 		n.Emulates = n.Emulates || e.GetName() == vms.EngineName && slices.Contains(e.GetCapabilities(), "tcg")
 		n.GVisorKVM = n.GVisorKVM || slices.Contains(e.GetCapabilities(), types.CapabilityGVisorKVM)
 		if e.GetVersion() != "" {
@@ -111,6 +106,7 @@ func nodeFromWire(w *nodev1.RegisterRequest) (types.Node, error) {
 			n.EngineVersions[e.GetName()] = e.GetVersion()
 		}
 	}
+	n.Level = max(n.Level, types.LegacyLevel(w.GetRights(), capabilities))
 	return n, nil
 }
 
@@ -191,8 +187,9 @@ func (ns *Manager) Report(ctx context.Context, req *nodev1.ReportRequest) (*node
 	}
 	resp := &nodev1.ReportResponse{
 		AcknowledgedSequence: ns.cluster.Nodes.Acknowledge(node, t.last), Cordoned: ns.cluster.Nodes.CheckSchedulable(node) != nil, Decides: ns.sandboxes.ExpiryLease(),
-		CheckpointFormat: ns.format.current(), ImageFormat: ns.format.images.Load(), Evacuation: ns.evacuationProgress(node), RequireGrants: ns.cluster.RequiresGrants(),
+		Evacuation: ns.evacuationProgress(node), RequireGrants: ns.cluster.Finished().Has(types.FeatureGrants),
 	}
+	resp.CheckpointFormat, resp.ImageFormat = ns.cluster.Level().Formats()
 	ns.services.Report(req, resp)
 	ns.addRevocations(req.GetRefusalsVersion(), resp)
 	return resp, nil

@@ -49,18 +49,18 @@ func (rt *Router) TrafficToken(box types.Sandbox) string {
 
 // OutdatedHosts returns the names of the nodes and proxies whose older version gives members broader permissions than this one.
 func (rt *Router) OutdatedHosts() []string {
-	out := append(rt.cluster.Nodes.Outdated(types.SecurityLevel), rt.OutdatedProxies(types.ProxySecurityLevel)...)
+	out := append(rt.cluster.Nodes.Lacking(types.FeatureOwnTokens), rt.ProxiesLacking(types.FeatureTokenHolders)...)
 	slices.Sort(out)
 	return out
 }
 
-// OutdatedProxies returns the names of the proxies whose types.Rights level is below want. Any proxy may serve any sandbox, so while there
+// ProxiesLacking returns the names of the online proxies that lack a feature. Any proxy may serve any sandbox, so while there
 // are some, new sandboxes use only features that they support. Nodes are not checked: an older node has the broader permissions only over
 // its own sandboxes, and receives no others (see types.Compatibility).
-func (rt *Router) OutdatedProxies(want int) []string {
+func (rt *Router) ProxiesLacking(f types.Feature) []string {
 	var out []string
 	for _, p := range rt.presence.OnlineProxies() {
-		if p.Rights < want {
+		if !p.Level.Has(f) {
 			out = append(out, p.Name)
 		}
 	}

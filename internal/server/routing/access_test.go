@@ -16,7 +16,7 @@ import (
 // TestClientTokensAreNotDerivable checks that client tokens cannot be derived from the secret that nodes receive, except for sandboxes on older nodes.
 func TestClientTokensAreNotDerivable(t *testing.T) {
 	c, old := servertest.NewCluster(t, nil), servertest.NewNode("oldold")
-	resp, err := c.Nodes.Register(t.Context(), &nodev1.RegisterRequest{NodeId: "bbbbbb", Rights: types.SecurityLevel})
+	resp, err := c.Nodes.Register(t.Context(), &nodev1.RegisterRequest{NodeId: "bbbbbb", Level: int32(types.CurrentLevel)})
 	if err != nil {
 		t.Fatal(err)
 	}

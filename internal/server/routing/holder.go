@@ -31,7 +31,7 @@ type Tokens struct{ Access, Traffic string }
 // older proxy is online, and so is an access token that the guest agent checks itself.
 func (rt *Router) TokensFor(box types.Sandbox, h types.Holder) Tokens {
 	t := Tokens{Access: rt.AccessToken(box), Traffic: rt.TrafficToken(box)}
-	if h == "" || len(rt.OutdatedProxies(types.SecurityLevelHolders)) > 0 {
+	if h == "" || len(rt.ProxiesLacking(types.FeatureTokenHolders)) > 0 {
 		return t
 	}
 	t.Traffic = types.BindToken(t.Traffic, h)

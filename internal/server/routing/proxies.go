@@ -60,7 +60,7 @@ func (rt *Router) recordProxy(ctx context.Context, id string, req *proxyv1.Repor
 	}
 	p := store.Presence{
 		Role: types.RoleProxy, ID: id, Address: w.GetAddress(), Version: w.GetVersion(), Since: wire.TimeFromWire(w.GetStartedAt()).UTC(),
-		Rights: int(w.GetRights()),
+		Level: types.Level(w.GetRights()),
 	}
 	if err := rt.presence.ProxyHeartbeat(ctx, p, ReportWithin, req.GetLeaving()); err != nil {
 		return fmt.Errorf("record the report of proxy %s: %w", id, err)

@@ -72,7 +72,7 @@ func (rt *Router) RotateVMTokens(ctx context.Context, v *types.VM) error {
 }
 
 func (rt *Router) rotate(ctx context.Context, box *types.Sandbox, e cluster.Event) error {
-	switch outdated := rt.OutdatedProxies(types.SecurityLevelTokens); {
+	switch outdated := rt.ProxiesLacking(types.FeatureOwnTokens); {
 	case rt.rotations.records == nil:
 		return errdefs.Unsupportedf("tokens are managed by the cluster: send the request to the server")
 	case !box.Secure && !box.Ports.Closed:

@@ -209,7 +209,7 @@ func schedulingRequest(t types.Template, b types.Build, msg *agentv1.CreateReque
 	}
 	switch {
 	case b.Checkpoint != "" && msg.GetCustomSize(): // the node boots the image and starts its services
-		req.Image, req.MadeOn = b.ImageDigest, &types.Compatibility{NeedsStages: true}
+		req.Image, req.MadeOn = b.ImageDigest, types.Needing(types.FeatureBuildStages)
 	case b.Checkpoint == types.CheckpointMemory:
 		req.MadeOn = b.MadeOn
 	case b.MadeOn != nil && types.OlderGVisor(types.FirstGVisor, b.MadeOn.EngineVersion): // an older gVisor may not read its files
@@ -229,10 +229,10 @@ func schedulingRequest(t types.Template, b types.Build, msg *agentv1.CreateReque
 func withFeatures(needs *types.Compatibility, msg *agentv1.CreateRequest) *types.Compatibility {
 	needs = needs.WithRules(wire.EgressFromWire(msg.GetEgress()))
 	if box := (types.Sandbox{Metadata: msg.GetMetadata()}); box.CheckpointEvery() > 0 {
-		needs = needs.WithRecovery()
+		needs = needs.Needing(types.FeatureRecoveryPoints)
 	}
 	if msg.GetGuest().GetStartup() != nil {
-		needs = needs.WithStartup()
+		needs = needs.Needing(types.FeatureStartup)
 	}
 	return needs
 }
@@ -250,7 +250,7 @@ func (c *Manager) validate(req *CreateRequest) error {
 
 // ownTokens reports whether new sandboxes get an agent token that differs from their client token. Every proxy must support that.
 func (c *Manager) ownTokens() bool {
-	return len(c.routing.OutdatedProxies(types.SecurityLevelTokens)) == 0
+	return len(c.routing.ProxiesLacking(types.FeatureOwnTokens)) == 0
 }
 
 func (c *Manager) createMessage(p types.Project, t types.Template, b types.Build, req CreateRequest) (*agentv1.CreateRequest, error) {

@@ -145,13 +145,16 @@ func (c *Manager) sendEgress(ctx context.Context, id types.SandboxID, rules *typ
 }
 
 func (c *Manager) commandEgress(ctx context.Context, h cluster.Handle, rules *types.EgressRules) (types.Sandbox, error) {
+	if err := c.cluster.Nodes.RecordOf(h.Sandbox.NodeID).Require(types.FeatureEgressRules); err != nil {
+		return types.Sandbox{}, err
+	}
 	var resp *agentv1.SetEgressResponse
 	err := c.cluster.ShortCommand(ctx, &h, func(ctx context.Context) (err error) {
 		resp, err = h.Agent.SetEgress(ctx, &agentv1.SetEgressRequest{Id: string(h.Sandbox.ID), Egress: wire.EgressToWire(rules)})
 		return err
 	})
 	if err != nil {
-		return types.Sandbox{}, egressError(c.cluster, "set the outbound rules", &h.Sandbox, err)
+		return types.Sandbox{}, egressError("set the outbound rules", &h.Sandbox, err)
 	}
 	return c.cluster.IndexResponse(h.Sandbox.NodeID, resp.GetSandbox())
 }
@@ -166,6 +169,9 @@ func (c *Manager) EgressLog(ctx context.Context, id types.SandboxID, after time.
 	if err != nil {
 		return nil, err
 	}
+	if err := c.cluster.Nodes.RecordOf(box.NodeID).Require(types.FeatureEgressRules); err != nil {
+		return nil, err
+	}
 	agent, err := c.cluster.Agent(box.NodeID)
 	if err != nil {
 		return nil, err
@@ -174,18 +180,15 @@ func (c *Manager) EgressLog(ctx context.Context, id types.SandboxID, after time.
 	defer cancel()
 	resp, err := agent.EgressLog(ctx, &agentv1.EgressLogRequest{Id: string(id), After: wire.TimeToWire(after), Limit: int32(limit)})
 	if err != nil {
-		return nil, egressError(c.cluster, "get the egress log", &box, wire.FromNode(box.NodeID, err))
+		return nil, egressError("get the egress log", &box, wire.FromNode(box.NodeID, err))
 	}
 	return wire.EgressLogFromWire(resp.GetEntries()), nil
 }
 
 // egressError converts a node's error for the caller.
-func egressError(cl *cluster.Cluster, op string, box *types.Sandbox, err error) error {
-	switch {
-	case errors.Is(err, errdefs.ErrNotFound):
+func egressError(op string, box *types.Sandbox, err error) error {
+	if errors.Is(err, errdefs.ErrNotFound) {
 		return cluster.NotFound(box.ID)
-	case errors.Is(err, errdefs.ErrUnsupported):
-		err = errdefs.Unsupportedf("node %s runs an earlier version without outbound rules: upgrade it", cl.Nodes.NameOf(box.NodeID))
 	}
 	return fmt.Errorf("%s of sandbox %s: %w", op, box.ID, err)
 }

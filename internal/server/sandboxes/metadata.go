@@ -29,14 +29,15 @@ func (c *Manager) SetMetadata(ctx context.Context, id types.SandboxID, changes m
 	if err != nil {
 		return types.Sandbox{}, err
 	}
-	if n, _ := c.cluster.Nodes.Record(h.Sandbox.NodeID); changes[types.KeyCheckpointEvery] != "" && !n.Recovers {
-		return types.Sandbox{}, errdefs.Unsupportedf("node %s runs an earlier version, which has no recovery points: upgrade it", n.Name)
+	needed := types.FeatureSetMetadata
+	if changes[types.KeyCheckpointEvery] != "" {
+		needed = types.FeatureRecoveryPoints
+	}
+	if err := c.cluster.Nodes.RecordOf(h.Sandbox.NodeID).Require(needed); err != nil {
+		return types.Sandbox{}, err
 	}
 	resp, err := h.Agent.SetMetadata(ctx, &agentv1.SetMetadataRequest{Id: string(id), Metadata: metadata})
-	if err = wire.FromNode(h.Sandbox.NodeID, err); errors.Is(err, errdefs.ErrUnsupported) {
-		err = errdefs.Unsupportedf("node %s runs an earlier version: upgrade it", c.cluster.Nodes.NameOf(h.Sandbox.NodeID))
-	}
-	if err != nil {
+	if err = wire.FromNode(h.Sandbox.NodeID, err); err != nil {
 		return types.Sandbox{}, fmt.Errorf("set the metadata of sandbox %s: %w", id, err)
 	}
 	return c.cluster.IndexResponse(h.Sandbox.NodeID, resp.GetSandbox())

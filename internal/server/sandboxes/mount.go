@@ -2,11 +2,8 @@ package sandboxes
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"slices"
-
-	"connectrpc.com/connect"
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
@@ -31,8 +28,8 @@ func (c *Manager) Mount(ctx context.Context, id types.SandboxID, req volumes.Mou
 	if !engine.MountsVolumes() {
 		return box, errdefs.Unsupportedf("sandbox %s runs on the engine %s, which does not support volumes", id, engine)
 	}
-	if n, _ := c.cluster.Nodes.Record(node); !n.MountsSubPaths { // the same version has added both
-		return box, errdefs.Unsupportedf("node %s runs an earlier version, which cannot mount a volume in a running sandbox: upgrade it", n.Name)
+	if err := c.cluster.Nodes.RecordOf(node).Require(types.FeatureLiveMount); err != nil {
+		return box, err
 	}
 	vols, err := c.volumes.ReserveFor(ctx, &h.Sandbox, req)
 	if err != nil {
@@ -76,10 +73,10 @@ func (c *Manager) Unmount(ctx context.Context, id types.SandboxID, path string) 
 		return box, errdefs.NotFoundf("sandbox %s has no mount at %s", id, path)
 	}
 	node := h.Sandbox.NodeID
-	resp, err := h.Agent.UnmountVolume(ctx, &agentv1.UnmountVolumeRequest{Id: string(id), Path: path})
-	if connect.CodeOf(err) == connect.CodeUnimplemented && !connect.IsWireError(err) && !errors.Is(err, errdefs.ErrUnsupported) { // no such call
-		return box, errdefs.Unsupportedf("node %s runs an earlier version, which cannot remove a mount: upgrade it", c.cluster.Nodes.NameOf(node))
+	if err := c.cluster.Nodes.RecordOf(node).Require(types.FeatureUnmount); err != nil {
+		return box, err
 	}
+	resp, err := h.Agent.UnmountVolume(ctx, &agentv1.UnmountVolumeRequest{Id: string(id), Path: path})
 	if err != nil {
 		return box, fmt.Errorf("unmount in sandbox %s: %w", id, wire.FromNode(node, err))
 	}

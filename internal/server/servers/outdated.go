@@ -5,11 +5,7 @@ import (
 	"strings"
 
 	"github.com/cloister-dev/cloister/internal/core/types"
-	"github.com/cloister-dev/cloister/internal/server/cluster"
 )
-
-// termRelease is the first release whose nodes follow the leader, and reject a deposed one.
-const termRelease = "0.3.0"
 
 // FenceRoutes returns the routes by which this server may reach nodes. A leader uses only the link of a node that checks no terms: the node
 // has one link at a time, but it would accept direct connections from a deposed leader too.
@@ -19,7 +15,7 @@ func (m *Manager) FenceRoutes(route func(types.NodeID) (types.NodeRoute, bool)) 
 	}
 	return func(id types.NodeID) (types.NodeRoute, bool) {
 		r, ok := route(id)
-		if cluster.IsOlder(m.cfg.Cluster.Nodes.RecordOf(id).Version, termRelease) {
+		if !m.cfg.Cluster.Nodes.RecordOf(id).Has(types.FeatureTerms) {
 			r.Address = ""
 		}
 		return r, ok
@@ -29,7 +25,7 @@ func (m *Manager) FenceRoutes(route func(types.NodeID) (types.NodeRoute, bool)) 
 // outdatedNodes returns a warning if some nodes may not find the next leader.
 func (m *Manager) outdatedNodes() []string {
 	const maxNames = 10
-	names := m.cfg.Cluster.Nodes.OlderThan(termRelease)
+	names := m.cfg.Cluster.Nodes.Lacking(types.FeatureTerms)
 	if len(names) == 0 {
 		return nil
 	}

@@ -7,7 +7,6 @@ import (
 	"net/netip"
 	"time"
 
-	"connectrpc.com/connect"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/cloister-dev/cloister/internal/core/types"
@@ -18,9 +17,6 @@ import (
 func (n *Node) SetEgress(_ context.Context, req *agentv1.SetEgressRequest) (*agentv1.SetEgressResponse, error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if n.Old {
-		return nil, connect.NewError(connect.CodeUnimplemented, errors.New("404 Not Found"))
-	}
 	b, err := n.find(req.GetId())
 	if err != nil {
 		return nil, err

@@ -2,10 +2,7 @@ package servertest
 
 import (
 	"context"
-	"errors"
 	"slices"
-
-	"connectrpc.com/connect"
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
@@ -33,9 +30,6 @@ func (n *Node) MountVolume(_ context.Context, req *agentv1.MountVolumeRequest) (
 func (n *Node) UnmountVolume(_ context.Context, req *agentv1.UnmountVolumeRequest) (*agentv1.UnmountVolumeResponse, error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if n.Old {
-		return nil, connect.NewError(connect.CodeUnimplemented, errors.New("404 Not Found"))
-	}
 	b, err := n.find(req.GetId())
 	if err != nil {
 		return nil, err

@@ -37,8 +37,8 @@ type Node struct {
 	CPUs int64
 	// Address is the HOST:PORT at which other members reach it, or empty.
 	Address string
-	// NoEgressFilter means that it does not announce outbound rules, as nodes of earlier versions.
-	NoEgressFilter bool
+	// Level is sent at registration. NewNode sets the current one.
+	Level types.Level
 	// EngineVersion and CPUFeatures are sent at registration.
 	EngineVersion string
 	CPUFeatures   []string
@@ -64,7 +64,7 @@ type Node struct {
 	MaxImages int
 	// Stopping makes its reports announce a shutdown.
 	Stopping bool
-	// Old simulates a version that ignores port settings.
+	// Old simulates release 0.1, which has level 0 and ignores port settings.
 	Old bool
 
 	boxes        map[string]*agentv1.Sandbox
@@ -96,7 +96,7 @@ func NewNode(id types.NodeID) *Node {
 	state := &nodeState{}
 	return &Node{
 		nodeState: state, NodeBuilds: &NodeBuilds{nodeState: state, builds: newBuilds()},
-		ID: id, Capacity: types.Resources{MilliCPU: 1 << 40, MemoryBytes: 1 << 60, DiskBytes: 1 << 60},
+		ID: id, Level: types.CurrentLevel, Capacity: types.Resources{MilliCPU: 1 << 40, MemoryBytes: 1 << 60, DiskBytes: 1 << 60},
 		boxes: make(map[string]*agentv1.Sandbox), volumes: make(map[string]bool),
 	}
 }

@@ -116,16 +116,12 @@ func (c *Cluster) Register(tb testing.TB, n *Node) {
 	tb.Helper()
 	n.mu.Lock()
 	n.moving.agents = c.Agents
-	images, rights := n.imageDigests(), int32(types.SecurityLevel)
+	images, level := n.imageDigests(), n.Level
 	if n.Old {
-		rights = 0
-	}
-	var capabilities []string
-	if !n.Old && !n.NoEgressFilter {
-		capabilities = []string{types.CapabilityEgress, types.CapabilityStages, types.CapabilityBuildEnv, types.CapabilityStartup, types.CapabilitySubPaths}
+		level = 0
 	}
 	n.mu.Unlock()
-	engines := []*nodev1.Engine{{Name: "gvisor", Version: n.EngineVersion, Capabilities: capabilities}}
+	engines := []*nodev1.Engine{{Name: "gvisor", Version: n.EngineVersion}}
 	if n.Machines {
 		engines = append(engines, &nodev1.Engine{Name: types.EngineQEMU.NodeCapability(), Version: "7.2"})
 	}
@@ -142,7 +138,7 @@ func (c *Cluster) Register(tb testing.TB, n *Node) {
 	}
 	resp, err := c.Nodes.Register(ctx, &nodev1.RegisterRequest{
 		NodeId: string(n.ID), Name: "node-" + string(n.ID), Version: "test", Architecture: "amd64", Kernel: "6.1",
-		Address: n.Address, Engines: engines, CpuFeatures: n.CPUFeatures, Capacity: resources(n.Capacity), ImageDigests: images, Rights: rights,
+		Address: n.Address, Engines: engines, CpuFeatures: n.CPUFeatures, Capacity: resources(n.Capacity), ImageDigests: images, Level: int32(level),
 		CheckpointIds: n.Checkpoints(), ReplicaIds: n.Replicas(), NetworkPrefixes: n.NetworkConfig().GetPrefixes(), MissingEngines: n.MissingEngines,
 		Projects: n.ContainerProjects, Machine: resources(types.Resources{MilliCPU: 1000 * n.CPUs}),
 	})

@@ -4,7 +4,10 @@ import (
 	"context"
 	"time"
 
+	clientv3 "go.etcd.io/etcd/client/v3"
+
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
+	"github.com/cloister-dev/cloister/internal/core/types"
 )
 
 // The formats of a store. A binary refuses to open a store whose format it does not know.
@@ -53,26 +56,28 @@ func (s *Store) BeginEra(ctx context.Context, now time.Time) (int64, error) {
 	return era, err
 }
 
-// CheckpointFormat returns the newest checkpoint format that the cluster may write.
-func (s *Store) CheckpointFormat(ctx context.Context) (int64, error) {
-	r, err := orNone(s.counters().get(ctx, "checkpoint-format"))
-	return max(r.Value, 1), err
+// FinishedLevel returns the level of the cluster's last finished upgrade.
+func (s *Store) FinishedLevel(ctx context.Context) (types.Level, error) {
+	all, _, err := s.counters().list(ctx)
+	stored := make(map[string]int64, len(all))
+	for _, r := range all {
+		stored[r.Name] = r.Value
+	}
+	return max(types.Level(stored["finished-level"]), types.LegacyFinishedLevel(stored["checkpoint-format"], stored["image-format"])), err
 }
 
-// SetCheckpointFormat stores that format.
-func (s *Store) SetCheckpointFormat(ctx context.Context, format int64) error {
-	_, err := s.counters().put(ctx, "checkpoint-format", format)
-	return err
-}
-
-// ImageFormat returns the newest image format that the cluster may write.
-func (s *Store) ImageFormat(ctx context.Context) (int64, error) {
-	r, err := orNone(s.counters().get(ctx, "image-format"))
-	return max(r.Value, 1), err
-}
-
-// SetImageFormat stores that format.
-func (s *Store) SetImageFormat(ctx context.Context, format int64) error {
-	_, err := s.counters().put(ctx, "image-format", format)
+// SetFinishedLevel stores that level, and the formats by which servers before 0.6 recognize it.
+func (s *Store) SetFinishedLevel(ctx context.Context, l types.Level) error {
+	checkpoints, images := l.Formats()
+	counters := s.counters()
+	var puts []clientv3.Op
+	for name, value := range map[string]int64{"finished-level": int64(l), "checkpoint-format": checkpoints, "image-format": images} {
+		text, err := counters.encode(value)
+		if err != nil {
+			return err
+		}
+		puts = append(puts, clientv3.OpPut(counters.key(name), text))
+	}
+	_, _, err := commit(ctx, s.client, nil, puts)
 	return err
 }

@@ -25,8 +25,8 @@ type Presence struct {
 	Since   time.Time `json:"since"`
 	// Epoch identifies a node's registration. It is 0 for other roles.
 	Epoch int64 `json:"epoch,omitempty"`
-	// Rights is the types.Rights level of a proxy's version.
-	Rights int `json:"rights,omitempty"`
+	// Level is the level of a proxy's version.
+	Level types.Level `json:"rights,omitempty"`
 }
 
 // MinTTL is the minimum TTL of a lease, because etcd counts in seconds.

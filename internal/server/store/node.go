@@ -13,7 +13,7 @@ import (
 // NodeRecords stores nodes and their settings.
 type NodeRecords struct {
 	*base
-	nodes collection[types.Node]
+	nodes collection[types.StoredNode]
 }
 
 // maxName is the longest key of a record, in bytes.
@@ -37,14 +37,14 @@ func (nr *NodeRecords) PutNode(ctx context.Context, n types.Node) error {
 	if err := checkName("node id", string(n.ID)); err != nil {
 		return err
 	}
-	_, err := nr.nodes.put(ctx, string(n.ID), n)
+	_, err := nr.nodes.put(ctx, string(n.ID), n.Stored())
 	return err
 }
 
 // Node returns a node, or ErrNotFound.
 func (nr *NodeRecords) Node(ctx context.Context, id types.NodeID) (types.Node, error) {
 	r, err := nr.nodes.get(ctx, string(id))
-	return r.Value, err
+	return r.Value.Loaded(), err
 }
 
 // UpdateNode updates a node by compare-and-swap. change is called again after a concurrent write, and its error is returned unchanged.
@@ -54,12 +54,12 @@ func (nr *NodeRecords) UpdateNode(ctx context.Context, id types.NodeID, change f
 		if err != nil {
 			return types.Node{}, err
 		}
-		next := r.Value
+		next := r.Value.Loaded()
 		if err := change(&next); err != nil {
 			return types.Node{}, err
 		}
 		next.ID = id
-		_, err = nr.nodes.swap(ctx, r, next)
+		_, err = nr.nodes.swap(ctx, r, next.Stored())
 		if !isConflict(err) {
 			return next, err
 		}
@@ -70,7 +70,11 @@ func (nr *NodeRecords) UpdateNode(ctx context.Context, id types.NodeID, change f
 // Nodes returns all nodes in order of id.
 func (nr *NodeRecords) Nodes(ctx context.Context) ([]types.Node, error) {
 	records, _, err := nr.nodes.list(ctx)
-	return values(records), err
+	out := make([]types.Node, len(records))
+	for i := range records {
+		out[i] = records[i].Value.Loaded()
+	}
+	return out, err
 }
 
 // DeleteNode deletes a node's record. Errors: ErrNotFound.

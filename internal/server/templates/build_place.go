@@ -40,12 +40,16 @@ func (bd *builder) candidates(msg *agentv1.BuildRequest, evenIfFull bool) ([]sch
 	ask := scheduler.Request{Project: types.ParseProject(msg.GetCache()), Image: msg.GetBaseImageDigest(), Engine: engine.NodeCapability()}
 	ask.AnyProject = msg.GetShared() && bd.cluster.Nodes.AllDedicated() // the build's OnlyFor then limits its use
 	ask.Sample, ask.IgnoreDiskPressure = buildSample, evenIfFull
-	extended := slices.ContainsFunc(msg.GetSteps(), func(s *agentv1.BuildStep) bool { return recipe.IsExtended(s.GetType()) })
-	buildOnly := msg.GetSdk() && slices.ContainsFunc(msg.GetSteps(), func(s *agentv1.BuildStep) bool {
-		return recipe.Step{Type: s.GetType(), Args: s.GetArgs()}.SetsBuildOnly(msg.GetBuildEnv())
-	})
-	if rules := msg.GetEgress() != nil; rules || extended || buildOnly { // an older node would ignore the rules, reject the steps, or retain the variables
-		ask.MadeOn = &types.Compatibility{NeedsFilter: rules, NeedsStages: extended, NeedsBuildEnv: buildOnly}
+	if msg.GetEgress() != nil {
+		ask.MadeOn = ask.MadeOn.Needing(types.FeatureEgressRules)
+	}
+	for _, s := range msg.GetSteps() {
+		if recipe.IsExtended(s.GetType()) {
+			ask.MadeOn = ask.MadeOn.Needing(types.FeatureBuildStages)
+		}
+		if msg.GetSdk() && (recipe.Step{Type: s.GetType(), Args: s.GetArgs()}).SetsBuildOnly(msg.GetBuildEnv()) {
+			ask.MadeOn = ask.MadeOn.Needing(types.FeatureBuildEnv)
+		}
 	}
 	decision := bd.cluster.Nodes.Place(ask, time.Now())
 	if len(decision.Candidates) == 0 && !engine.RunsBuildSteps() && msg.GetStartCommand() == "" && msg.GetReadyCommand() == "" { // only these need the engine

@@ -7,7 +7,6 @@ import (
 	"log/slog"
 	"slices"
 
-	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
 	agentv1 "github.com/cloister-dev/cloister/internal/rpc/gen/agent/v1"
 	"github.com/cloister-dev/cloister/internal/rpc/wire"
@@ -17,16 +16,16 @@ import (
 // baseImageOwner is the template ID under which nodes retain the images of tryBase. It has no record.
 const baseImageOwner = "baseimage"
 
-// listImages returns the images that a node stores for templates. A node before 0.3 lists none.
+// listImages returns the images that a node stores for templates.
 func (c *Manager) listImages(ctx context.Context, node types.NodeID) ([]*agentv1.TemplateImage, error) {
 	agent, err := c.cluster.Agent(node)
-	if err != nil {
+	if err != nil || !c.cluster.Nodes.RecordOf(node).Has(types.FeatureListImages) {
 		return nil, err
 	}
 	ctx, cancel := context.WithTimeout(ctx, c.cluster.Limits.CallDeadline)
 	defer cancel()
 	resp, err := agent.ListTemplateImages(ctx, &agentv1.ListTemplateImagesRequest{})
-	if err = wire.FromNode(node, err); err != nil && !errors.Is(err, errdefs.ErrUnsupported) {
+	if err = wire.FromNode(node, err); err != nil {
 		return nil, fmt.Errorf("list the images of node %s: %w", node, err)
 	}
 	return resp.GetImages(), nil

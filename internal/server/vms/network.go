@@ -52,7 +52,7 @@ func (vs *Manager) addresses() map[string]bool {
 // needNetworks restricts a VM that is in a network to nodes with LabelNetworks, and one with outbound rules to nodes that enforce them.
 func needNetworks(ask *scheduler.Request, v *types.VM) error {
 	if v.Egress != nil {
-		ask.MadeOn = &types.Compatibility{NeedsFilter: true}
+		ask.MadeOn = types.Needing(types.FeatureEgressRules)
 	}
 	if v.Member.Network == "" {
 		return nil

@@ -80,7 +80,7 @@ func TestHostDirRequests(t *testing.T) {
 func TestSubPathsFromMetadata(t *testing.T) {
 	c := servertest.NewCluster(t, nil)
 	old := servertest.NewNode("bbbbbb")
-	old.NoEgressFilter = true // it announces no capabilities
+	old.Level = 2
 	c.Join(t, old)
 	v := makeVolume(t, c, volumes.Request{Name: "data", Host: types.HostDir{Path: "/srv/a"}})
 	req := requestWithMounts("data:/in")
@@ -151,11 +151,13 @@ func TestUnmountReleasesTheVolume(t *testing.T) {
 		}
 	}
 	unmount("data", errdefs.ErrInvalid)
-	c.Node.Old = true
+	c.Node.Level = types.FeatureUnmount.Level() - 1
+	c.Join(t, c.Node)
 	if _, err := c.Sandboxes.Unmount(t.Context(), box.ID, "/data"); !errors.Is(err, errdefs.ErrUnsupported) || !strings.Contains(err.Error(), "upgrade it") {
 		t.Errorf("on an older node: %v", err)
 	}
-	c.Node.Old = false
+	c.Node.Level = types.CurrentLevel
+	c.Join(t, c.Node)
 	unmount("/data/", nil)
 	unmount("/data", errdefs.ErrNotFound)
 	box = servertest.MustCreate(t, c, req)

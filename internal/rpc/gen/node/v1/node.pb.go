@@ -46,7 +46,7 @@ type RegisterRequest struct {
 	Machine *v1.Resources `protobuf:"bytes,13,opt,name=machine,proto3" json:"machine,omitempty"`
 	// The checkpoints that it stores as replicas for other nodes.
 	ReplicaIds []string `protobuf:"bytes,14,rep,name=replica_ids,json=replicaIds,proto3" json:"replica_ids,omitempty"`
-	// The node's security level, as types.SecurityLevel defines it; 0 for versions that predate it.
+	// With some capabilities of the first engine, this announces the level to servers before 0.6.
 	Rights int32 `protobuf:"varint,15,opt,name=rights,proto3" json:"rights,omitempty"`
 	// The prefixes from the node's last SetNetworks, for a server that was restored from a backup. Nodes before 0.3 send none.
 	NetworkPrefixes []string `protobuf:"bytes,16,rep,name=network_prefixes,json=networkPrefixes,proto3" json:"network_prefixes,omitempty"`
@@ -54,6 +54,8 @@ type RegisterRequest struct {
 	MissingEngines map[string]string `protobuf:"bytes,17,rep,name=missing_engines,json=missingEngines,proto3" json:"missing_engines,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	// The names of the only projects that the node wants to serve; empty for all. They cannot widen what the server has stored.
 	Projects []string `protobuf:"bytes,18,rep,name=projects,proto3" json:"projects,omitempty"`
+	// The node's types.Level. Nodes before 0.6 omit it.
+	Level int32 `protobuf:"varint,19,opt,name=level,proto3" json:"level,omitempty"`
 	// The IPv4 ADDRESS:PORT pairs of the daemon's own ports, which no project can be granted.
 	Listeners     []string `protobuf:"bytes,30,rep,name=listeners,proto3" json:"listeners,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -214,6 +216,13 @@ func (x *RegisterRequest) GetProjects() []string {
 		return x.Projects
 	}
 	return nil
+}
+
+func (x *RegisterRequest) GetLevel() int32 {
+	if x != nil {
+		return x.Level
+	}
+	return 0
 }
 
 func (x *RegisterRequest) GetListeners() []string {
@@ -1047,7 +1056,7 @@ var File_node_v1_node_proto protoreflect.FileDescriptor
 
 const file_node_v1_node_proto_rawDesc = "" +
 	"\n" +
-	"\x12node/v1/node.proto\x12\anode.v1\x1a\x14agent/v1/agent.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xd9\x06\n" +
+	"\x12node/v1/node.proto\x12\anode.v1\x1a\x14agent/v1/agent.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xef\x06\n" +
 	"\x0fRegisterRequest\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x18\n" +
@@ -1068,7 +1077,8 @@ const file_node_v1_node_proto_rawDesc = "" +
 	"\x06rights\x18\x0f \x01(\x05R\x06rights\x12)\n" +
 	"\x10network_prefixes\x18\x10 \x03(\tR\x0fnetworkPrefixes\x12U\n" +
 	"\x0fmissing_engines\x18\x11 \x03(\v2,.node.v1.RegisterRequest.MissingEnginesEntryR\x0emissingEngines\x12\x1a\n" +
-	"\bprojects\x18\x12 \x03(\tR\bprojects\x12\x1c\n" +
+	"\bprojects\x18\x12 \x03(\tR\bprojects\x12\x14\n" +
+	"\x05level\x18\x13 \x01(\x05R\x05level\x12\x1c\n" +
 	"\tlisteners\x18\x1e \x03(\tR\tlisteners\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +

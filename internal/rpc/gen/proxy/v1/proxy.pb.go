@@ -1282,7 +1282,7 @@ type Proxy struct {
 	// The routing table that it has, as in WatchRequest.
 	Table        string `protobuf:"bytes,6,opt,name=table,proto3" json:"table,omitempty"`
 	TableVersion int64  `protobuf:"varint,7,opt,name=table_version,json=tableVersion,proto3" json:"table_version,omitempty"`
-	// The proxy's security level, like RegisterRequest.rights for nodes.
+	// The proxy's types.Level. Proxies of 0.4 and 0.5 send 3.
 	Rights        int32 `protobuf:"varint,8,opt,name=rights,proto3" json:"rights,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

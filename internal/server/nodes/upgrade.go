@@ -1,0 +1,60 @@
+package nodes
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/cloister-dev/cloister/internal/core/errdefs"
+	"github.com/cloister-dev/cloister/internal/core/types"
+)
+
+// LevelRecords stores the level of the cluster's last finished upgrade.
+type LevelRecords interface {
+	FinishedLevel(ctx context.Context) (types.Level, error)
+	SetFinishedLevel(ctx context.Context, l types.Level) error
+}
+
+// loadLevel reads the finished level. A cluster without nodes has no data of older releases, and starts at the newest level.
+func (ns *Manager) loadLevel(ctx context.Context) error {
+	if ns.levels == nil {
+		return nil
+	}
+	finished, err := ns.levels.FinishedLevel(ctx)
+	if err != nil {
+		return fmt.Errorf("read the level of the last upgrade: %w", err)
+	}
+	if ns.cluster.SetFinished(finished); len(ns.cluster.Nodes.List(time.Now())) == 0 {
+		return ns.FinishUpgrade(ctx)
+	}
+	return nil
+}
+
+// checkVersion refuses a new node that cannot fetch the cluster's images. A node that was downgraded stays, because it has sandboxes.
+func (ns *Manager) checkVersion(n *types.Node) error {
+	if _, known := ns.cluster.Nodes.Record(n.ID); known {
+		return nil
+	}
+	return ns.cluster.CheckNewHost(n.Version)
+}
+
+// UpgradePending reports whether the cluster still writes only checkpoints that an older release can read.
+func (ns *Manager) UpgradePending() bool {
+	return ns.levels != nil && !ns.cluster.Allows(types.FeatureIncrementalCheckpoints)
+}
+
+// FinishUpgrade enables the features that rule out a return to an older release. It returns ErrConflict while a node lacks them.
+func (ns *Manager) FinishUpgrade(ctx context.Context) error {
+	if ns.levels == nil || ns.cluster.Level() >= types.ClusterLevel {
+		return nil
+	}
+	if old := ns.cluster.Nodes.Below(types.ClusterLevel); len(old) > 0 {
+		return errdefs.Conflictf("first upgrade or remove the nodes that run a version before %s: %.500s", types.ClusterRelease, strings.Join(old, ", "))
+	}
+	if err := ns.levels.SetFinishedLevel(ctx, types.ClusterLevel); err != nil {
+		return fmt.Errorf("store the level of the upgrade: %w", err)
+	}
+	ns.cluster.SetFinished(types.ClusterLevel)
+	return nil
+}
