@@ -80,7 +80,13 @@ func newRig(b *testing.B) rig {
 	b.Helper()
 	srv := httptest.NewServer(http.HandlerFunc(answer))
 	b.Cleanup(srv.Close)
-	g := guest{addr: srv.Listener.Addr().String()}
+	return rig{direct: srv.URL, proxied: serveProxy(b, srv.Listener.Addr().String())}
+}
+
+// serveProxy runs a proxy for the guest at an address, and returns its URL.
+func serveProxy(b *testing.B, addr string) string {
+	b.Helper()
+	g := guest{addr: addr}
 	p, err := proxy.New(proxy.Config{Router: g, Dialer: g, DrainTimeout: time.Second})
 	if err != nil {
 		b.Fatal(err)
@@ -98,7 +104,7 @@ func newRig(b *testing.B) rig {
 			b.Error(err)
 		}
 	})
-	return rig{direct: srv.URL, proxied: "http://" + ln.Addr().String()}
+	return "http://" + ln.Addr().String()
 }
 
 // each runs a benchmark for each path to the guest: direct, and through the proxy with HTTP/1.1 and HTTP/2.
