@@ -21,7 +21,7 @@ func TestClass(t *testing.T) {
 	out, code := laptop(t, c).Run(t.Context(), "env", "CONSOLE_CLASS=1", "CONSOLE_URL=http://127.0.0.1:3000/console/", "CONSOLE_CHROMIUM="+shell,
 		"CONSOLE_LINK="+invite(t, c, "ada"), "CONSOLE_OTHER_LINK="+invite(t, c, "bob"), "CONSOLE_STATE="+t.TempDir(),
 		"CONSOLE_RESULTS="+filepath.Join(harness.Root(), "bin", "class-results"),
-		"node", "node_modules/@playwright/test/cli.js", "test", "--project", "class", "--retries", "0")
+		"node", "node_modules/@playwright/test/cli.js", "test", "--project", "class")
 	if t.Log(out); code != 0 {
 		t.Fatalf("exit code %d", code)
 	}

@@ -71,11 +71,6 @@ func TestConsole(t *testing.T) {
 		args = append(args, "--grep", only)
 	}
 	out, code := at.Run(ctx, "env", args...)
-	for line := range strings.Lines(out) {
-		if strings.Contains(line, "(retry #") {
-			harness.Retried(t, strings.TrimSpace(line))
-		}
-	}
 	if code != 0 {
 		t.Fatalf("exit code %d\n%s", code, out)
 	}

@@ -6,7 +6,7 @@ export default defineConfig({
   timeout: 180_000, // allows for busy hosts; a passing test takes seconds
   expect: { timeout: 45_000 },
   workers: 2,
-  retries: 1, // the summary of `make test` lists each retry
+  retries: 0, // a test that passes only on a second attempt has found a bug
   reporter: 'list',
   use: {
     baseURL: process.env.CONSOLE_URL,

@@ -1,5 +1,5 @@
 import { join } from 'node:path'
-import { type Browser, expect, type Page, test } from '@playwright/test'
+import { type Browser, expect, type Page } from '@playwright/test'
 
 /** The directory that stores each user's signed-in browser state. */
 const dir = process.env.CONSOLE_STATE ?? '.'
@@ -8,9 +8,6 @@ export const ada = join(dir, 'ada.json')
 export const bob = join(dir, 'bob.json')
 
 export const password = 'correct horse battery'
-
-/** Returns a name that no earlier attempt of this test has used. */
-export const uniqueName = (name: string) => name + (test.info().retry || '')
 
 /** Collects the page's uncaught exceptions and console errors in the returned array. */
 export function collectErrors(page: Page): string[] {

@@ -8,17 +8,10 @@ for (const [name, link, state] of [
 ] as const) {
   test(`${name} sets a password and is signed in`, async ({ page }) => {
     await page.goto(link ?? '')
-    if (test.info().retry === 0) {
-      await page.getByLabel('Password, at least 12').fill(password)
-      await page.getByLabel('Confirm password').fill(password)
-      await page.getByRole('button', { name: 'Save' }).click()
-      await page.getByRole('link', { name: 'Open the console' }).click()
-    } else {
-      await page.goto('login') // the first attempt used up the link
-      await page.getByLabel('Username').fill(name)
-      await page.getByLabel('Password').fill(password)
-      await page.getByRole('button', { name: 'Sign in', exact: true }).click()
-    }
+    await page.getByLabel('Password, at least 12').fill(password)
+    await page.getByLabel('Confirm password').fill(password)
+    await page.getByRole('button', { name: 'Save' }).click()
+    await page.getByRole('link', { name: 'Open the console' }).click()
     await expect(page.getByRole('heading', { name: 'Overview' })).toBeVisible()
     await page.context().storageState({ path: state })
   })

@@ -1,6 +1,6 @@
 import { readFileSync } from 'node:fs'
 import { expect, test } from '@playwright/test'
-import { ada, go, uniqueName, more, row, visitor } from './people.ts'
+import { ada, go, more, row, visitor } from './people.ts'
 import { checkAppearance } from './look.ts'
 
 test.use({ storageState: ada })
@@ -32,7 +32,7 @@ test('shares and revokes access to a VM', async ({ page, browser }) => {
 })
 
 test('creates a VM on a selected node, uses both consoles, and stops and starts it', async ({ page }) => {
-  const name = uniqueName('bench')
+  const name = 'bench'
   const sent: string[] = []
   page.on('websocket', socket => socket.on('framesent', ({ payload }) => sent.push(Buffer.from(payload).toString('hex'))))
   await page.goto('vms?new=vm')

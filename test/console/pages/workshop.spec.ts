@@ -1,7 +1,7 @@
 import { expect, test } from '@playwright/test'
 import { localMinute } from '../../../web/src/parts/format.ts'
 import { checkAppearance } from './look.ts'
-import { ada, uniqueName, collectErrors, more, row, type, visitor } from './people.ts'
+import { ada, collectErrors, more, row, type, visitor } from './people.ts'
 
 test.use({ storageState: ada })
 
@@ -27,7 +27,7 @@ whoami > name.txt
 `
 
 test('a workshop with a roster: participants get sandboxes that the instructor can view and type in', async ({ page, browser }) => {
-  const name = uniqueName('python')
+  const name = 'python'
   await page.goto('workshops')
   await page.getByRole('button', { name: 'Create workshop' }).click()
   const dialog = page.getByRole('dialog')
@@ -120,7 +120,7 @@ test('a workshop with a roster: participants get sandboxes that the instructor c
 test('a workshop with a shared link, a shared laptop and a near deadline', async ({ page, browser, request }) => {
   const api = new URL('/v1/workshops', process.env.CONSOLE_URL).href
   const headers = { Origin: new URL(api).origin }
-  const name = uniqueName('algebra')
+  const name = 'algebra'
   const created = await request.post(api, { headers, data: { name, places: 3, deadline: new Date(Date.now() + 10 * 60_000) } })
   const { id, link } = await created.json()
   const laptop = await visitor(browser, { width: 390, height: 780 })
