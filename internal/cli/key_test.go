@@ -2,6 +2,7 @@ package cli
 
 import (
 	"encoding/json"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -62,7 +63,12 @@ func TestKeyWithALifetimeSaysSo(t *testing.T) {
 }
 
 func TestTinyCPUQuotaDoesNotRemoveTheLimit(t *testing.T) {
-	if r := newWorld(t).do("project", "quota", "default", "--cpus", "0.0004"); r.code != exitUsage {
-		t.Errorf("%+v", r)
+	w := newWorld(t)
+	w.must("project", "quota", "default", "--cpus", "7")
+	if r := w.do("project", "quota", "default", "--cpus", "0.0004"); r.code != exitUsage || !strings.Contains(r.err, "--cpus 0.0004: must be a number of CPUs") {
+		t.Errorf("%+v; want an error about the value", r)
+	}
+	if out := w.must("project", "show", "default"); !regexp.MustCompile(`(?m)^cpus.* of 7$`).MatchString(out) {
+		t.Errorf("the limit of 7 CPUs is gone:\n%s", out)
 	}
 }
