@@ -9,14 +9,6 @@ import (
 	"github.com/cloister-dev/cloister/internal/node/guestnet"
 )
 
-// TestVolumesExcludeReservedDisk checks that volumes cannot use reserved-disk.
-func TestVolumesExcludeReservedDisk(t *testing.T) {
-	m := &diskMonitor{cfg: &config.Config{DataDir: t.TempDir(), ReservedDisk: 1 << 60}}
-	if free, err := m.freeForVolumes(m.cfg.DataDir); err != nil || free >= 0 {
-		t.Errorf("%d bytes, %v", free, err)
-	}
-}
-
 // TestNetworkPoolFitsTheRange uses the default pool-max of 96 CPUs with the smallest range.
 func TestNetworkPoolFitsTheRange(t *testing.T) {
 	cfg := &config.Config{NetworkRange: "10.231.0.0/24", PoolMax: 384}
@@ -34,7 +26,7 @@ func TestRestartInAShortageRetainsTheDiskCapacity(t *testing.T) {
 	if err := os.Mkdir(filepath.Join(cfg.DataDir, "node"), 0o700); err != nil {
 		t.Fatal(err)
 	}
-	(&diskMonitor{cfg: cfg}).remember(earlier)
+	rememberFree(cfg, earlier)
 	if got, _, err := capacityOf(cfg); err != nil || got.DiskBytes >= earlier {
 		t.Errorf("with ample space: %d bytes, %v; want the capacity of what is free now", got.DiskBytes, err)
 	}

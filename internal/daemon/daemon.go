@@ -44,6 +44,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/daemon/localca"
 	"github.com/cloister-dev/cloister/internal/lib/socket"
 	"github.com/cloister-dev/cloister/internal/lib/telemetry"
+	"github.com/cloister-dev/cloister/internal/node/pressure"
 	"github.com/cloister-dev/cloister/internal/server/scheduler"
 	"github.com/cloister-dev/cloister/internal/server/store"
 )
@@ -114,7 +115,7 @@ type daemon struct {
 	hostStops atomic.Bool
 	metrics   *prometheus.Registry
 	lock      *datadir.Lock
-	disk      *diskMonitor
+	disk      *pressure.Disk // nil without a node
 	systemd   systemdNotifier
 	binaries  guestBinaries
 
@@ -204,7 +205,6 @@ func newDaemon(cfg *config.Config, opt Options) (*daemon, error) {
 	d.systemd = systemdNotifier{log}
 	d.notify = func(e Event) { d.systemd.progress(e); opt.Notify(e) }
 	d.binaries = guestBinaries{dir: d.path("node", "bin"), notify: d.notify}
-	d.disk = &diskMonitor{cfg: d.cfg, log: log}
 	return d, nil
 }
 
@@ -296,7 +296,7 @@ func (d *daemon) startLoops(ctx context.Context, loops *errgroup.Group) error {
 			return err
 		}
 		d.shutdownWatch(ctx).Store(d.cfg.DataDir) // the recovery has used the previous value
-		loops.Go(func() error { return d.disk.run(ctx, d.node.journal) })
+		loops.Go(func() error { return d.maintainDisk(ctx, d.node.journal) })
 	}
 	if d.member != nil {
 		d.member.start(ctx, loops)

@@ -42,7 +42,7 @@ func (d *daemon) openJournal(ctx context.Context, capacity types.Resources) (*jo
 		known = types.NodeID(d.member.identity.Member().ID)
 	}
 	jr, err := journal.Open(ctx, datadir.JournalPath(d.cfg.DataDir), journal.Options{
-		Capacity: capacity, MaxSandboxes: d.cfg.MaxSandboxes, NodeID: known, ProvideDisk: d.disk.provide,
+		Capacity: capacity, MaxSandboxes: d.cfg.MaxSandboxes, NodeID: known, ProvideDisk: d.disk.Provide,
 	})
 	if err != nil {
 		return nil, fmt.Errorf("open journal: %w", err)

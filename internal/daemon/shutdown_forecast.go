@@ -37,7 +37,7 @@ func (d *daemon) serveForecast(w http.ResponseWriter, r *http.Request) {
 	}
 	if f.FilesOnly+f.Unsaved > 0 {
 		problem(fmt.Sprintf("a shutdown needs about %s of disk space, and %s are free: %d of %d sandboxes would lose their processes, and %d their files",
-			types.FormatBytes(f.Bytes), types.FormatBytes(d.disk.free()), f.FilesOnly+f.Unsaved, f.Sandboxes, f.Unsaved), "free disk space, or drain the node before a shutdown")
+			types.FormatBytes(f.Bytes), types.FormatBytes(d.disk.Free()), f.FilesOnly+f.Unsaved, f.Sandboxes, f.Unsaved), "free disk space, or drain the node before a shutdown")
 	}
 	if limit := d.cfg.ShutdownDeadline; limit > 0 && f.Time > limit {
 		problem(fmt.Sprintf("the saves can take %s, and shutdown-deadline is %s: sandboxes may lose their processes", f.Time.Round(time.Second), limit),

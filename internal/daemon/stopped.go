@@ -31,6 +31,7 @@ func OpenStopped(ctx context.Context, cfg *config.Config, opt Options) (*Stopped
 	if d.lock, err = datadir.Acquire(ctx, cfg.DataDir, opt.Version); err != nil {
 		return nil, err
 	}
+	d.disk = newDisk(d.cfg, d.cfg.NodeName, d.log)
 	return &Stopped{d}, nil
 }
 
@@ -90,7 +91,7 @@ func (s *Stopped) PurgeNode(ctx context.Context, id types.NodeID) error {
 	if err := s.daemon.purgeEngines(ctx, parts); err != nil {
 		return fmt.Errorf("kill sandboxes: %w", err)
 	}
-	volumes := volume.Config{Node: id, Dir: s.daemon.path("node", "volumes"), Dirs: s.daemon.cfg.StorageDirs, Plugins: s.daemon.cfg.StoragePlugins, Log: s.daemon.log}
+	volumes := volume.Config{Node: id, Dir: s.daemon.path("node", "volumes"), Dirs: s.daemon.cfg.StorageDirs, Plugins: s.daemon.cfg.StoragePlugins, Disk: s.daemon.disk, Log: s.daemon.log}
 	if err := errors.Join(netfs.UnmountAll(storageMounts(s.daemon.cfg.DataDir)), volume.Purge(ctx, volumes)); err != nil {
 		return fmt.Errorf("remove volumes: %w", err)
 	}

@@ -41,7 +41,7 @@ func (d *daemon) buildVMs(ctx context.Context, n *nodeRole, jr *journal.Journal,
 	n.emulation = d.loadEmulationPolicy()
 	cfg.RequireKVM = n.emulation.set
 	n.vms, err = vmm.New(ctx, vmm.Config{
-		MemoryBytes: memory, MemoryOvercommit: d.cfg.OvercommitVMMemory, MayEmulate: n.emulation.check, Charge: vmCapacity{n}.charge,
+		MemoryBytes: memory, MemoryOvercommit: d.cfg.OvercommitVMMemory, MayEmulate: n.emulation.check, Disk: d.disk,
 		Dir: d.path("node", "vms"), Node: jr.NodeID(), Cgroups: n.engine.Groups(), Networks: n.network, Capacity: vmCapacity{n}, Resolvers: n.network.Resolvers, Logger: d.log,
 		Agent: func() ([]byte, error) {
 			read, err := d.binaries.agent(context.WithoutCancel(ctx))
@@ -76,16 +76,12 @@ func (d *daemon) buildVMs(ctx context.Context, n *nodeRole, jr *journal.Journal,
 // vmCapacity allocates through the node's agent, which is built after the VM manager.
 type vmCapacity struct{ node *nodeRole }
 
-func (c vmCapacity) Claim(ctx context.Context, what string, size types.Resources) error {
-	return c.node.agent.Claim(ctx, what, size)
+func (c vmCapacity) Allocate(ctx context.Context, what string, size types.Resources) error {
+	return c.node.agent.Allocate(ctx, what, size)
 }
 
 func (c vmCapacity) Adjust(ctx context.Context, by types.Resources) error {
 	return c.node.agent.Adjust(ctx, by)
-}
-
-func (c vmCapacity) charge(ctx context.Context, p types.Project) (inner context.Context, done func()) {
-	return c.node.agent.Charge(ctx, p)
 }
 
 // buildHandlers builds the node's RPC and artifact handlers.

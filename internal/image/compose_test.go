@@ -469,7 +469,7 @@ func TestChooseSteps(t *testing.T) {
 func TestLayersOfImagesAreEvicted(t *testing.T) {
 	for name, limit := range map[string]func(*Config){
 		"cache limit":   func(c *Config) { c.CacheBytes = 1 },
-		"disk pressure": func(c *Config) { c.DiskPressure = func() string { return "full" } },
+		"disk pressure": func(c *Config) { c.Disk = fullDisk{} },
 	} {
 		s := newStore(t, nil)
 		img := composed(t, s)

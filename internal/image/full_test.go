@@ -142,7 +142,7 @@ func TestPruneUnderDiskPressure(t *testing.T) {
 	r := s.NewRecorder()
 	defer closeTest(t, r)
 	cached, used := record(t, r, "cached", "1"), record(t, r, "used", "1")
-	s.cfg.DiskPressure = func() string { return "full" }
+	s.cfg.Disk = fullDisk{}
 	if err := errors.Join(s.PutStep(stepKey(1), cached), s.PutStep(stepKey(2), used), s.Prune(t.Context(), []string{used})); err != nil {
 		t.Fatal(err)
 	}
@@ -150,3 +150,9 @@ func TestPruneUnderDiskPressure(t *testing.T) {
 		t.Errorf("the cached layer exists: %t; the layer of a running build: %t", s.hasLayer(cached), s.hasLayer(used))
 	}
 }
+
+type fullDisk struct{}
+
+func (fullDisk) Grow(string, int64) {}
+
+func (fullDisk) Pressure() string { return "full" }

@@ -6,6 +6,8 @@ import (
 	"math"
 	"strconv"
 	"strings"
+
+	"github.com/cloister-dev/cloister/internal/core/types"
 )
 
 // Size is a number of bytes, written as 512MiB, 512Mi, 1.5GiB, 10G or 4096. Units are powers of 1,024 even without the i, as in most tools
@@ -68,17 +70,7 @@ func (s *Size) Set(text string) error {
 }
 
 // String formats the size with the largest unit that divides it.
-func (s *Size) String() string {
-	for _, u := range []struct {
-		suffix string
-		bytes  Size
-	}{{"TiB", 1 << 40}, {"GiB", 1 << 30}, {"MiB", 1 << 20}, {"KiB", 1 << 10}} {
-		if *s != 0 && *s%u.bytes == 0 {
-			return strconv.FormatInt(int64(*s/u.bytes), 10) + u.suffix
-		}
-	}
-	return strconv.FormatInt(int64(*s), 10) + "B"
-}
+func (s *Size) String() string { return types.FormatSize(int64(*s)) }
 
 // Type is part of pflag.Value.
 func (s *Size) Type() string { return "size" }

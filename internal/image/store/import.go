@@ -152,8 +152,8 @@ func (im *Import) checkRecord(record *Image) error {
 		return errdefs.Conflictf("image %s has %d bytes, but its partial download had %d and was discarded", im.digest, record.Bytes, had)
 	}
 	need := record.Bytes - im.out.at - im.sharedBytes()
-	if grow := im.store.cfg.GrowDisk; grow != nil {
-		grow(im.dir, need+spareBytes)
+	if disk := im.store.cfg.Disk; disk != nil {
+		disk.Grow(im.dir, need+spareBytes)
 	}
 	free, err := hoststat.FreeBytes(im.dir)
 	if err != nil {

@@ -29,6 +29,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/image/tree"
+	"github.com/cloister-dev/cloister/internal/lib/diskclaim"
 	"github.com/cloister-dev/cloister/internal/lib/sparse"
 )
 
@@ -48,8 +49,8 @@ type Config struct {
 	Logger *slog.Logger
 	// Limits apply to the images that get an index of format 1.
 	Limits tree.Limits
-	// GrowDisk, if set, enlarges a directory's file system before a large import.
-	GrowDisk func(dir string, bytes int64)
+	// Disk, if set, is grown before a large import.
+	Disk diskclaim.Grower
 }
 
 // Store keeps images.

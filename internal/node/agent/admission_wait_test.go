@@ -219,6 +219,6 @@ func TestClaimForAVMEvictsWarmSandboxes(t *testing.T) {
 		n := c.addNode(10, func(m *testHost) { m.cfg.WarmMin, m.cfg.WarmMax = 4, 4 })
 		c.fill(1)
 		n.eventually("a full pool", func() bool { return n.jour.Totals().Warm.Sandboxes == 4 })
-		c.burst(4, 3, 0, func(int) error { return n.Claim(c.t.Context(), "a VM", times(small(), 3)) })
+		c.burst(4, 3, 0, func(int) error { return n.Allocate(c.t.Context(), "a VM", times(small(), 3)) })
 	})
 }

@@ -14,7 +14,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/node/warmpool"
 )
 
-// newRecord returns the record of an unclaimed sandbox, which may start from a checkpoint.
+// newRecord returns the record of a sandbox that no request has yet. It may start from a checkpoint.
 func (ps *pools) newRecord(k poolKey, from *checkpoint.Manifest) journal.Record {
 	r := journal.Record{
 		Sandbox: types.Sandbox{
@@ -37,12 +37,12 @@ func (ps *pools) admit(ctx context.Context, r *journal.Record) (*instance, error
 	}
 	owner := r.Project
 	if r.Warm {
-		owner = pressure.Nobody
+		owner = pressure.UnknownProject
 	}
-	if why := ps.diskPressureOn(owner); why != "" {
+	if why := ps.disk.PressureOn(owner); why != "" {
 		return nil, errdefs.Exhaustedf("node %s is not accepting new sandboxes: %s", ps.cfg.Name, why)
 	}
-	if err := ps.checkMemory(owner); err != nil {
+	if err := ps.memory.CheckStart(pressure.Request{Project: owner}); err != nil {
 		return nil, err
 	}
 	var in *instance
@@ -67,10 +67,10 @@ func (ps *pools) admit(ctx context.Context, r *journal.Record) (*instance, error
 	return in, err
 }
 
-// Claim allocates resources for something other than a sandbox, such as a VM. It evicts warm sandboxes if necessary. Errors: ErrExhausted.
-func (a *Agent) Claim(ctx context.Context, what string, size types.Resources) error {
+// Allocate allocates resources for something other than a sandbox, such as a VM. It evicts warm sandboxes if necessary. Errors: ErrExhausted.
+func (a *Agent) Allocate(ctx context.Context, what string, size types.Resources) error {
 	defer a.wakeReporters()
-	return a.pools.withCapacity(ctx, size, func() error { return a.journal.Claim(ctx, what, size) })
+	return a.pools.withCapacity(ctx, size, func() error { return a.journal.Allocate(ctx, what, size) })
 }
 
 // Adjust changes such an allocation without checking the capacity. Negative values free resources.
@@ -109,7 +109,7 @@ func (ps *pools) evictOne(ctx context.Context, request types.Resources) bool {
 			ps.forgetWarm(in)
 			ps.guests.abandon(ctx, in)
 		} else {
-			ps.release(in) // claimed in the meantime
+			ps.release(in) // a create has taken it in the meantime
 		}
 		return true
 	}

@@ -17,6 +17,8 @@ import (
 	"github.com/cloister-dev/cloister/internal/node/artifacts"
 	"github.com/cloister-dev/cloister/internal/node/builder"
 	"github.com/cloister-dev/cloister/internal/node/hostinfo"
+	"github.com/cloister-dev/cloister/internal/node/pressure"
+	"github.com/cloister-dev/cloister/internal/node/shortage"
 	"github.com/cloister-dev/cloister/internal/node/transfer"
 	"github.com/cloister-dev/cloister/internal/node/volume"
 	"github.com/cloister-dev/cloister/internal/node/warmpool"
@@ -39,10 +41,11 @@ type Agent struct {
 	mover        *mover
 	creator      *creator
 	evacuator    *evacuator
+	shortage     *shortage.Monitor // may be nil
 	egressFilter egressFilter
 	servers      []*reporter // the first is the primary
 
-	pressure             warmpool.Gauge
+	memoryGauge          warmpool.Gauge
 	used                 *hostinfo.Meter
 	acked                atomic.Int64              // the last change that the server has acknowledged
 	withdrawals          atomic.Int64              // counts the damaged checkpoints and images that the node has stopped listing
@@ -51,14 +54,13 @@ type Agent struct {
 	serverHonorsProjects atomic.Bool               // the server sends only the data of cfg.Projects
 	serverExpiryUntil    atomic.Pointer[time.Time] // until when a server enforces sandbox timeouts; nil if none has claimed to
 	denial               atomic.Pointer[string]    // why the primary server has denied the last registration
-	wakes                atomic.Pointer[[]string]  // paused sandboxes whose resume the next report requests
 }
 
 // New returns an Agent. It starts no goroutines.
 func New(cfg Config, d Deps) (*Agent, error) {
 	switch {
-	case d.Journal == nil || d.Engine == nil || d.Network == nil || d.Images == nil || d.Snapshots == nil || d.Server == nil:
-		return nil, errdefs.Invalidf("agent: journal, engine, network, images, snapshots and server are required")
+	case d.Journal == nil || d.Engine == nil || d.Network == nil || d.Images == nil || d.Snapshots == nil || d.Disk == nil || d.Server == nil:
+		return nil, errdefs.Invalidf("agent: journal, engine, network, images, snapshots, disk and server are required")
 	case cfg.ScratchDir == "":
 		return nil, errdefs.Invalidf("agent: a scratch directory is required")
 	}
@@ -90,15 +92,13 @@ func New(cfg Config, d Deps) (*Agent, error) {
 func assemble(cfg Config, d *Deps) *Agent {
 	rg := &registry{
 		cfg: cfg, node: d.Journal.NodeID(), log: d.Logger, metrics: newMetrics(), journal: d.Journal, images: d.Images, saves: d.Snapshots,
-		clock: newClock(cfg.SinceBoot), tasks: newTaskGroup(), wake: make(chan struct{}, 1),
+		machine: hostinfo.Resources(d.Disk.Size()), disk: d.Disk, memory: pressure.NewMemory(d.Disk, cfg.MemoryLevel), clock: newClock(cfg.SinceBoot), tasks: newTaskGroup(), wake: make(chan struct{}, 1),
 		all: map[types.SandboxID]*instance{}, current: map[types.SandboxID]*instance{}, byKey: map[string]*flight{},
 	}
-	rg.openLedgers()
-	a := &Agent{registry: rg, networks: d.Network, egressFilter: d.EgressFilter, used: &hostinfo.Meter{Disk: cfg.usedDisk}}
+	a := &Agent{registry: rg, networks: d.Network, egressFilter: d.EgressFilter, used: &hostinfo.Meter{Disk: d.Disk.Used}}
 	a.Manager = volume.New(volume.Config{
 		Node: rg.node, Dir: cfg.VolumesDir, Dirs: cfg.StorageDirs, Plugins: cfg.StoragePlugins, Secrets: cfg.StorageSecrets, Mounts: cfg.StorageMounts,
-		HostPaths: cfg.HostPaths, DataDir: cfg.DataDir, Free: cfg.VolumeFreeBytes, Grow: cfg.GrowDisk, Bucket: d.Bucket, Log: d.Logger,
-		Growable: cfg.GrowableBytes, Charge: rg.chargeNamed,
+		HostPaths: cfg.HostPaths, DataDir: cfg.DataDir, Disk: d.Disk, Bucket: d.Bucket, Log: d.Logger,
 	})
 	a.guests = &guests{
 		used:     cputime.NewMeter(),
@@ -124,9 +124,10 @@ func assemble(cfg Config, d *Deps) *Agent {
 	a.saver = &saver{registry: rg, guests: a.guests, pools: a.pools}
 	a.mover = &mover{registry: rg, artifacts: a.artifacts, guests: a.guests, pools: a.pools, saver: a.saver, memberOf: d.MemberOf}
 	a.creator = &creator{registry: rg, artifacts: a.artifacts, guests: a.guests, pools: a.pools}
-	a.evacuator = &evacuator{registry: rg, guests: a.guests, pools: a.pools, saver: a.saver, vms: d.VMs, turn: make(chan struct{}, 1), reported: make(chan struct{}, 1)}
+	a.evacuator = &evacuator{registry: rg, guests: a.guests, pools: a.pools, saver: a.saver, vms: d.VMs, active: make(chan struct{}, 1), reported: make(chan struct{}, 1)}
+	a.shortage = a.newShortageMonitor(d.VMs)
 	a.Builder = builder.New(builder.Config{Node: rg.node, FilesDir: cfg.FilesDir, MaxBuilds: cfg.MaxBuilds, ProxyEnv: cfg.ProxyEnv}, builder.Deps{
-		Host: buildHost{a}, Images: d.Images, Holds: &a.artifacts.Holds, Logger: d.Logger, Measure: rg.metrics.built,
+		Host: buildHost{a}, Images: d.Images, Disk: d.Disk, Holds: &a.artifacts.Holds, Logger: d.Logger, Measure: rg.metrics.built,
 	})
 	return a
 }

@@ -94,6 +94,9 @@ func (f *fakeImages) StepLayer(key string) (string, bool) { return f.store.StepL
 func (f *fakeImages) PutStep(key, layer string) error { return f.store.PutStep(key, layer) }
 
 func (f *fakeImages) Prune(ctx context.Context, inUse []string) error {
+	if f.store == nil {
+		return nil
+	}
 	return f.store.Prune(ctx, inUse)
 }
 

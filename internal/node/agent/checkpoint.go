@@ -12,6 +12,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/engine"
 	"github.com/cloister-dev/cloister/internal/node/checkpoint"
 	"github.com/cloister-dev/cloister/internal/node/journal"
+	"github.com/cloister-dev/cloister/internal/node/pressure"
 	agentv1 "github.com/cloister-dev/cloister/internal/rpc/gen/agent/v1"
 	"github.com/cloister-dev/cloister/internal/rpc/wire"
 )
@@ -193,8 +194,8 @@ func (sv *saver) snapshot(ctx context.Context, in *instance, id string, kind typ
 }
 
 func (sv *saver) snapshotRunning(ctx context.Context, in *instance, id string, kind types.CheckpointKind) (checkpoint.Manifest, error) {
-	admitted, err := sv.guests.admitSave(in, kind)
-	defer admitted()
+	release, err := sv.guests.admitSave(in, kind, pressure.Write, "")
+	defer release()
 	if err != nil {
 		return checkpoint.Manifest{}, err
 	}

@@ -3,7 +3,6 @@ package agent
 import (
 	"context"
 	"log/slog"
-	"math"
 	"net"
 	"net/netip"
 	"runtime"
@@ -38,9 +37,8 @@ type Config struct {
 	Projects types.Dedication
 	// Address returns the HOST:PORT at which other members can currently reach the node, or "" if they cannot dial it. It may be nil.
 	Address func() string
-	// CPUFeatures and Machine are the host's CPU flags and its resources before overcommit and reserve. Default: read from the kernel.
+	// CPUFeatures are the host's CPU flags. Default: read from the kernel.
 	CPUFeatures []string
-	Machine     types.Resources
 	// TokenSecret is the saved secret from which access tokens are derived. It lets the node create sandboxes before it reaches a server.
 	// Registration replaces it.
 	TokenSecret []byte
@@ -72,8 +70,8 @@ type Config struct {
 	CreateTimeout time.Duration
 	// GuestTimeout limits the time from the start of a guest to the guest agent's first response. Default: 30 s.
 	GuestTimeout time.Duration
-	// ClaimTimeout limits the claim of a warm sandbox, after which another one is tried. Default: 2 s.
-	ClaimTimeout time.Duration
+	// InitTimeout limits how long a warm or resident guest takes to accept its settings, after which it is replaced. Default: 2 s.
+	InitTimeout time.Duration
 	// MaxPrestarted is the maximum number of prestarted sentries, which speed up cold starts. Default: 12. A negative value disables them.
 	MaxPrestarted int
 	// MaxResident is the maximum number of paused sandboxes kept in RAM for a minute, for fast resume. Default: none.
@@ -90,20 +88,12 @@ type Config struct {
 	WarmIdle time.Duration
 	// MemoryPressure reports whether the host is low on memory, in which case the warm pools are drained. Default: warmpool.MemoryPressure.
 	MemoryPressure func() bool
-	// DiskPressure returns why the node rejects new sandboxes for lack of disk space, or "" if it has enough. Default: always "".
-	DiskPressure func() string
-	// FreeDisk returns the node's free disk space in bytes, including its reserve. Default: unlimited.
-	FreeDisk func() int64
 	// RebootReason explains the sandboxes that the last reboot has lost. Default: the host had no clean shutdown.
 	RebootReason string
-	// Levels returns how much disk space and memory is free. Below a floor, the node stops the sandboxes that take more. It may be nil.
-	Levels func() (disk, memory pressure.Level)
+	// MemoryLevel returns how much memory is free. Below its floor, the node stops the sandboxes that take more. It may be nil.
+	MemoryLevel func() pressure.Level
 	// Problems returns the known problems of the host, without blocking. It may be nil.
 	Problems func() []*agentv1.HostProblem
-	// DiskSpace returns the free space including GrowableBytes, and the floor for DiskPressure. It may be nil.
-	DiskSpace func() pressure.Level
-	// UsedDisk returns the used fraction of the node's disk. Default: that of ScratchDir, with GrowableBytes as free space.
-	UsedDisk func() float64
 	// SinceBoot returns the host's boot ID and monotonic clock. Default: read from the kernel.
 	SinceBoot func() (id string, up time.Duration)
 
@@ -119,14 +109,6 @@ type Config struct {
 	StoragePlugins string
 	// StorageSecrets is the directory with the secrets of storage servers. StorageMounts is where their file systems are mounted.
 	StorageSecrets, StorageMounts string
-	// VolumeFreeBytes returns how many more bytes volumes may use on a directory's disk. Default: all free space.
-	VolumeFreeBytes func(dir string) (int64, error)
-	// GrowDisk, if set, enlarges a directory's file system so that bytes are free.
-	GrowDisk func(dir string, bytes int64)
-	// GrowableBytes returns by how much the file system of ScratchDir can still grow. Default: 0.
-	GrowableBytes func() int64
-	// ReturnedBytes returns how much of that file system is no longer backed by a disk, and is reported as used. Default: 0.
-	ReturnedBytes func() int64
 	// MaxBuilds limits concurrent builds. Further builds are queued. Default: the number of CPUs.
 	MaxBuilds int
 
@@ -148,12 +130,13 @@ type Config struct {
 	Retention time.Duration
 }
 
-// Deps holds the dependencies of an Agent. Journal, Engine, Network, Images, Snapshots and Server are required.
+// Deps holds the dependencies of an Agent. Journal, Engine, Network, Images, Snapshots, Disk and Server are required.
 type Deps struct {
 	Journal *journal.Journal
 	Engine  engine.Engine
 	Network network
 	Images  images
+	Disk    *pressure.Disk
 	// CPU may be nil, and then the kernel alone divides the CPUs.
 	CPU engine.CPUScheduler
 	// EgressFilter may be nil, and then sandboxes have empty egress logs.
@@ -186,12 +169,6 @@ func withDefaults(c Config) Config {
 	if len(c.GuestArgs) == 0 {
 		c.GuestArgs = []string{"/usr/local/bin/cloister-guest"}
 	}
-	if c.DiskPressure == nil {
-		c.DiskPressure = func() string { return "" }
-	}
-	if c.FreeDisk == nil {
-		c.FreeDisk = func() int64 { return math.MaxInt64 }
-	}
 	if c.MemoryPressure == nil {
 		c.MemoryPressure = warmpool.MemoryPressure
 	}
@@ -201,18 +178,13 @@ func withDefaults(c Config) Config {
 	if c.CPUFeatures == nil {
 		c.CPUFeatures = hostinfo.CPUFlags()
 	}
-	c.GrowableBytes, c.ReturnedBytes = orZero(c.GrowableBytes), orZero(c.ReturnedBytes)
-	if c.Machine == (types.Resources{}) {
-		c.Machine = hostinfo.Resources(c.ScratchDir)
-		c.Machine.DiskBytes += c.GrowableBytes() - c.ReturnedBytes()
-	}
 	orDefault(&c.GuestVersion, "0.6.13")
 	orDefault(&c.GuestPort, 49983)
 	orDefault(&c.MaxStarting, 2*runtime.GOMAXPROCS(0))
 	orDefault(&c.MaxWaiting, 1000)
 	orDefault(&c.CreateTimeout, time.Minute)
 	orDefault(&c.GuestTimeout, 30*time.Second)
-	orDefault(&c.ClaimTimeout, 2*time.Second)
+	orDefault(&c.InitTimeout, 2*time.Second)
 	orDefault(&c.StopTimeout, 20*time.Second)
 	orDefault(&c.MaxBuilds, runtime.GOMAXPROCS(0))
 	orDefault(&c.PauseTimeout, 5*time.Minute)
@@ -228,13 +200,6 @@ func withDefaults(c Config) Config {
 	c.WarmMax = max(0, c.WarmMax)
 	c.WarmMin = max(0, min(c.WarmMin, c.WarmMax))
 	return c
-}
-
-func orZero(f func() int64) func() int64 {
-	if f == nil {
-		return func() int64 { return 0 }
-	}
-	return f
 }
 
 func orDefault[T comparable](v *T, d T) {

@@ -16,6 +16,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/engine"
 	"github.com/cloister-dev/cloister/internal/node/artifacts"
 	"github.com/cloister-dev/cloister/internal/node/journal"
+	"github.com/cloister-dev/cloister/internal/node/pressure"
 	agentv1 "github.com/cloister-dev/cloister/internal/rpc/gen/agent/v1"
 	"github.com/cloister-dev/cloister/internal/rpc/wire"
 )
@@ -51,7 +52,7 @@ func (a *Agent) Create(ctx context.Context, req *agentv1.CreateRequest) (*agentv
 	a.artifacts.Holds.Hold(o.pool.Digest) // until the sandbox's record refers to the image
 	in, path, err := a.creator.createOnce(ctx, o)
 	a.artifacts.Holds.Release(o.pool.Digest)
-	if errors.Is(err, syscall.ENOSPC) && !isRefused(err) {
+	if errors.Is(err, syscall.ENOSPC) && !pressure.IsRejected(err) {
 		err = errdefs.Unavailablef("the disk of node %s is full: the node recovers automatically once space is freed (%v)", a.node, err)
 	}
 	if err != nil && errors.Is(context.Cause(ctx), errCreateCanceled) {
@@ -96,10 +97,10 @@ type creator struct {
 
 // createOnce creates a sandbox. If the idempotency key was used before, it returns the sandbox of that create.
 func (cr *creator) createOnce(ctx context.Context, o *createSpec) (*instance, string, error) {
-	charged, done := cr.chargeTo(ctx, o.project)
+	claimed, release := cr.disk.WithClaim(ctx, o.project)
 	o.sources.Project = o.project.String()
-	err := cr.artifacts.FetchMissing(charged, o.template, o.pool.Digest, o.pool.Checkpoint, o.sources)
-	done()
+	err := cr.artifacts.FetchMissing(claimed, o.template, o.pool.Digest, o.pool.Checkpoint, o.sources)
+	release()
 	if err != nil {
 		return nil, "", err
 	}
@@ -149,7 +150,7 @@ func (cr *creator) join(key string) (f *flight, mine bool) {
 	return f, true
 }
 
-// create claims a warm sandbox if there is one, and otherwise starts a new one.
+// create takes a warm sandbox if there is one, and otherwise starts a new one.
 func (cr *creator) create(ctx context.Context, o *createSpec) (*instance, string, error) {
 	if err := errors.Join(cr.checkNotEvacuating(), cr.guests.canMount(ctx, o.volumes), cr.address(o)); err != nil {
 		return nil, "", err
@@ -163,7 +164,7 @@ func (cr *creator) create(ctx context.Context, o *createSpec) (*instance, string
 		if in == nil {
 			break
 		}
-		err := cr.claim(ctx, in, o)
+		err := cr.assign(ctx, in, o)
 		if err == nil {
 			cr.release(in)
 			return in, pathWarm, nil
@@ -179,11 +180,11 @@ func (cr *creator) create(ctx context.Context, o *createSpec) (*instance, string
 	return in, pathCold, plainMountError(err)
 }
 
-// claim assigns a warm sandbox to a request. The sandbox is reported only after the guest agent has its settings. If the process exits
+// assign gives a warm sandbox to a request. The sandbox is reported only after the guest agent has its settings. If the process exits
 // before that, recovery cleans it up, because its record is no longer warm.
 //
 // Preconditions: the caller holds in.op, and the instance is in no pool.
-func (cr *creator) claim(ctx context.Context, in *instance, o *createSpec) error {
+func (cr *creator) assign(ctx context.Context, in *instance, o *createSpec) error {
 	if !in.alive() {
 		return errdefs.Unavailablef("sandbox %s has stopped", in.id)
 	}
@@ -195,7 +196,7 @@ func (cr *creator) claim(ctx context.Context, in *instance, o *createSpec) error
 	}
 	ctx, done := in.interruptible(ctx)
 	defer done()
-	ctx, cancel := context.WithTimeout(ctx, cr.cfg.ClaimTimeout)
+	ctx, cancel := context.WithTimeout(ctx, cr.cfg.InitTimeout)
 	defer cancel()
 	defer cr.guests.cpu.Prioritize(in.id, engine.GuestRunning)()
 	cr.guests.assignCPU(&r)
@@ -221,8 +222,8 @@ func (cr *creator) claim(ctx context.Context, in *instance, o *createSpec) error
 func (cr *creator) coldStart(ctx context.Context, o *createSpec) (*instance, error) {
 	r := cr.pools.newRecord(o.pool, &o.from)
 	o.fill(&r)
-	admitted, err := cr.admitRestore(o.project, o.pool.Checkpoint, false)
-	defer admitted()
+	release, err := cr.admitRestore(restoreSpec{Request: pressure.Request{Operation: pressure.Restore, Project: o.project}, checkpoint: o.pool.Checkpoint})
+	defer release()
 	if err != nil {
 		return nil, err
 	}

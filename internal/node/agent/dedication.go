@@ -7,6 +7,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/node/checkpoint"
 	"github.com/cloister-dev/cloister/internal/node/journal"
+	"github.com/cloister-dev/cloister/internal/node/pressure"
 	agentv1 "github.com/cloister-dev/cloister/internal/rpc/gen/agent/v1"
 	"github.com/cloister-dev/cloister/internal/rpc/wire"
 )
@@ -63,8 +64,8 @@ func (a *Agent) PutFile(ctx context.Context, req *agentv1.PutFileRequest) (*agen
 	if err := a.CheckServer(); err != nil {
 		return nil, wire.ToConnectError(err)
 	}
-	claim := a.diskLedger.Claim(projectNamed(req.GetProject()))
-	defer claim.Done()
+	claim := a.disk.Claim(pressure.Request{Operation: pressure.Write, Project: pressure.ParseProject(req.GetProject())})
+	defer claim.Release()
 	if err := claim.Use(int64(len(req.GetData()))); err != nil {
 		return nil, wire.ToConnectError(err)
 	}

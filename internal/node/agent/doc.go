@@ -10,12 +10,14 @@
 //   - registry has the sandboxes and their records (registry.go, clock.go). Its apply makes every transition (transition.go).
 //   - Package artifacts tracks which images and checkpoints are needed. artifacts.go and evict.go serve its commands.
 //   - guests starts, connects to and stops guests (start.go, guest.go, dial.go, memory.go).
-//   - pools creates warm sandboxes and admits all sandboxes (warm.go, admit.go). Package warmpool tracks the warm ones.
+//   - pools creates warm sandboxes and admits all sandboxes (warm.go, admit.go). Package warmpool tracks the warm ones, and package
+//     pressure admits disk space and memory (admit_space.go).
 //   - saver pauses, resumes, snapshots and rolls back (checkpoint.go, pause.go, resume.go, rollback.go), and saves
 //     recovery points (point_save.go). A sandbox whose guest is dead returns to its point (point_return.go).
 //   - mover moves sandboxes between nodes (depart.go, receive.go, arrive.go, live_move.go).
-//   - creator claims a warm sandbox or starts a new one (create.go). Package builder gets its sandboxes through build.go.
+//   - creator takes a warm sandbox or starts a new one (create.go). Package builder gets its sandboxes through build.go.
 //   - evacuator saves everything before the host shuts down or disappears (evacuate.go), in the order that package saveplan decides.
+//   - freezer freezes, thaws and pauses the sandboxes that package shortage selects (freeze.go).
 //   - Agent serves the server's commands, recovers after a restart and reports. The loop in run.go executes the timed actions that
 //     package reconcile, a pure function, plans.
 //

@@ -13,6 +13,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/lib/retry"
+	"github.com/cloister-dev/cloister/internal/node/shortage"
 	agentv1 "github.com/cloister-dev/cloister/internal/rpc/gen/agent/v1"
 	nodev1 "github.com/cloister-dev/cloister/internal/rpc/gen/node/v1"
 	"github.com/cloister-dev/cloister/internal/rpc/wire"
@@ -21,8 +22,8 @@ import (
 const (
 	// evacuationPoll is how often an evacuation checks its progress.
 	evacuationPoll = 250 * time.Millisecond
-	// serverSilence is how long a host that powers off waits for a server that does not respond.
-	serverSilence = 5 * time.Second
+	// powerOffWait is how long a host that powers off waits for a server that does not respond.
+	powerOffWait = 5 * time.Second
 )
 
 // vms are the node's VMs.
@@ -30,7 +31,7 @@ type vms interface {
 	// Interrupt shuts down the running VMs by the deadline of ctx, and returns them. They start again with the next process, or with Continue.
 	Interrupt(ctx context.Context) []types.VMID
 	Continue()
-	vmDisks
+	shortage.VMs
 }
 
 // evacuator saves the node's sandboxes and VMs before its host shuts down or disappears.
@@ -41,14 +42,14 @@ type evacuator struct {
 	saver  *saver
 	vms    vms // may be nil
 
-	// turn has capacity 1, and is held during an evacuation. cancel ends the one that holds it.
-	turn   chan struct{}
+	// active has capacity 1, and is held during an evacuation. cancel cancels that evacuation.
+	active chan struct{}
 	cancel atomic.Pointer[context.CancelCauseFunc]
 	// progress is from the server's last response. reported, of capacity 1, is signaled with each response.
 	progress atomic.Pointer[nodev1.EvacuationProgress]
 	reported chan struct{}
-	// work has a pointer to the cancel function of each preemptible context.
-	work sync.Map
+	// preemptions has a pointer to the cancel function of each preemptible context.
+	preemptions sync.Map
 }
 
 func (rg *registry) evacuating() bool {
@@ -63,38 +64,39 @@ func (rg *registry) checkNotEvacuating() error {
 	return nil
 }
 
-func (ev *evacuator) enter(phase agentv1.Evacuation) {
+// setPhase changes the phase of the evacuation, and reports it.
+func (ev *evacuator) setPhase(phase agentv1.Evacuation) {
 	ev.evacuation.Store(int32(phase))
 	ev.preempt()
 	ev.wakeReporters()
 	ev.wakeReconciler()
 }
 
-// resumeWork ends an evacuation.
-func (ev *evacuator) resumeWork() {
-	ev.enter(agentv1.Evacuation_EVACUATION_UNSPECIFIED)
+// cancelEvacuation lets the node start sandboxes and VMs again.
+func (ev *evacuator) cancelEvacuation() {
+	ev.setPhase(agentv1.Evacuation_EVACUATION_UNSPECIFIED)
 	if ev.vms != nil {
 		ev.vms.Continue()
 	}
 }
 
-// observe takes the progress from a server's response.
+// observe records the progress from a server's response.
 func (ev *evacuator) observe(p *nodev1.EvacuationProgress) {
 	ev.progress.Store(p)
 	signal(ev.reported)
 }
 
-// begin ends the evacuation in flight and takes its place.
+// begin cancels the evacuation in flight with a cause, waits for it, and starts a new one.
 func (ev *evacuator) begin(ctx context.Context, cause error) (inner context.Context, done func()) {
 	if cancel := ev.cancel.Load(); cancel != nil {
 		(*cancel)(cause)
 	}
-	ev.turn <- struct{}{}
+	ev.active <- struct{}{}
 	ctx, cancel := context.WithCancelCause(ctx)
 	ev.cancel.Store(&cancel)
 	return ctx, func() {
 		cancel(nil)
-		<-ev.turn
+		<-ev.active
 	}
 }
 
@@ -111,51 +113,51 @@ func (a *Agent) Evacuate(ctx context.Context, req *agentv1.EvacuateRequest) (*ag
 	if req.GetCancel() {
 		_, done := ev.begin(ctx, errdefs.Conflictf("the evacuation was canceled"))
 		defer done()
-		ev.resumeWork()
+		ev.cancelEvacuation()
 		return &agentv1.EvacuateResponse{Load: a.Load()}, nil
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), limit)
 	defer cancel()
 	ctx, done := ev.begin(ctx, errdefs.Conflictf("another evacuation has started"))
 	defer done()
-	resp, _ := ev.leave(ctx, types.CauseEvacuation, limit)
+	resp, _ := ev.evacuate(ctx, types.CauseEvacuation, limit)
 	return resp, nil
 }
 
-// SaveForShutdown saves everything before the host shuts down, by the deadline of ctx, and leaves no guest. If the host may not return, it also
-// waits for copies elsewhere.
-func (a *Agent) SaveForShutdown(ctx context.Context, returns bool) {
+// SaveForShutdown saves everything before the host shuts down, by the deadline of ctx, and leaves no guest. Unless the host
+// reboots, it also waits for copies elsewhere.
+func (a *Agent) SaveForShutdown(ctx context.Context, reboot bool) {
 	const cause = types.CauseShutdown
 	ev, startedAt := a.evacuator, time.Now()
 	ctx, done := ev.begin(ctx, errdefs.Unavailablef("the host is shutting down"))
 	defer done()
 	var saved Saved
-	if returns {
+	if reboot {
 		if !ev.evacuating() {
-			ev.enter(agentv1.Evacuation_EVACUATION_REBOOTING)
+			ev.setPhase(agentv1.Evacuation_EVACUATION_REBOOTING)
 		}
 		saved = ev.saveAll(ctx, cause)
 	} else {
-		_, saved = ev.leave(ctx, cause, serverSilence)
+		_, saved = ev.evacuate(ctx, cause, powerOffWait)
 	}
 	a.stopping.Store(true)
-	lost := ev.stopRest(context.WithoutCancel(ctx))
+	lost := ev.stopUnsavedGuests(context.WithoutCancel(ctx))
 	a.log.InfoContext(ctx, "sandboxes saved for the shutdown of the host", slog.Int("paused", a.journal.Totals().Paused), slog.Int("not_saved", lost),
 		slog.Int("files_only", saved.FilesOnly), slog.Duration("after", time.Since(startedAt)))
 }
 
-// leave saves everything, and waits until the server has stored it elsewhere or has not responded for the given time.
-func (ev *evacuator) leave(ctx context.Context, cause types.Cause, silence time.Duration) (*agentv1.EvacuateResponse, Saved) {
-	ev.enter(agentv1.Evacuation_EVACUATION_LEAVING)
+// evacuate saves everything, and waits until the server has stored it elsewhere or has not responded for timeout.
+func (ev *evacuator) evacuate(ctx context.Context, cause types.Cause, timeout time.Duration) (*agentv1.EvacuateResponse, Saved) {
+	ev.setPhase(agentv1.Evacuation_EVACUATION_LEAVING)
 	before := ev.sandboxes()
 	saved := ev.saveAll(ctx, cause)
 	resp, pending := ev.result(before)
-	for heard := time.Now(); pending && time.Since(heard) < silence && ctx.Err() == nil; {
+	for respondedAt := time.Now(); pending && time.Since(respondedAt) < timeout && ctx.Err() == nil; {
 		ev.wakeReporters()
 		retry.Wait(ctx, evacuationPoll)
 		select {
 		case <-ev.reported:
-			heard = time.Now()
+			respondedAt = time.Now()
 		default:
 		}
 		resp, pending = ev.result(before)
@@ -164,7 +166,7 @@ func (ev *evacuator) leave(ctx context.Context, cause types.Cause, silence time.
 		resp.VmIds = append(resp.VmIds, string(id))
 	}
 	if !pending && len(resp.GetRemaining()) == 0 {
-		ev.enter(agentv1.Evacuation_EVACUATION_COMPLETE)
+		ev.setPhase(agentv1.Evacuation_EVACUATION_COMPLETE)
 	}
 	return resp, saved
 }
@@ -186,11 +188,11 @@ func (ev *evacuator) result(before []*instance) (resp *agentv1.EvacuateResponse,
 		stuck[one.GetId()] = true
 		resp.Remaining = append(resp.Remaining, one)
 	}
-	remains := func(kind, id, reason string) {
+	addRemaining := func(kind, id, reason string) {
 		resp.Remaining = append(resp.Remaining, &agentv1.Remaining{Kind: kind, Id: id, Reason: reason})
 	}
 	for _, id := range p.GetCopying() {
-		remains("snapshot", id, "it was not copied in time")
+		addRemaining("snapshot", id, "it was not copied in time")
 	}
 	pending = p == nil || len(p.GetCopying()) > 0
 	for _, in := range before {
@@ -199,11 +201,11 @@ func (ev *evacuator) result(before []*instance) (resp *agentv1.EvacuateResponse,
 		case !ev.has(in) || slices.Contains(p.GetStored(), id):
 			resp.SandboxIds = append(resp.SandboxIds, id)
 		case r.State != types.StatePaused && r.State != types.StateMigrating && !r.Recoverable():
-			remains("sandbox", id, "it could not be saved in time; its log has the cause")
+			addRemaining("sandbox", id, "it could not be saved in time; its log has the cause")
 		case p == nil:
-			remains("sandbox", id, "it is saved on this host, but no server has responded")
+			addRemaining("sandbox", id, "it is saved on this host, but no server has responded")
 		default:
-			remains("sandbox", id, "it is saved on this host, but was not copied in time")
+			addRemaining("sandbox", id, "it is saved on this host, but was not copied in time")
 			pending = true
 		}
 	}
@@ -211,10 +213,10 @@ func (ev *evacuator) result(before []*instance) (resp *agentv1.EvacuateResponse,
 	return resp, pending
 }
 
-// stopRest stops the guests that were not saved, because a frozen one would ignore SIGTERM and delay the shutdown. It returns how many
+// stopUnsavedGuests stops the guests that were not saved, because a frozen one would ignore SIGTERM and delay the shutdown. It returns how many
 // sandboxes lost their guest.
-func (ev *evacuator) stopRest(ctx context.Context) (lost int) {
-	ctx, cancel := context.WithTimeout(ctx, serverSilence)
+func (ev *evacuator) stopUnsavedGuests(ctx context.Context) (lost int) {
+	ctx, cancel := context.WithTimeout(ctx, powerOffWait)
 	defer cancel()
 	var g errgroup.Group
 	g.SetLimit(recoverConcurrency)

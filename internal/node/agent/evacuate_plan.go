@@ -13,8 +13,9 @@ import (
 	agentv1 "github.com/cloister-dev/cloister/internal/rpc/gen/agent/v1"
 )
 
-// The saves of memory leave one part in so many of the time: for stopping the guests, or also for the copies to other nodes.
-const stopShare, copyShare = 10, 4
+// The saves of memory end early. They leave the last tenth of the time for stopping the guests, or the last quarter if the checkpoints
+// must also be copied to other nodes.
+const stopTimeShare, copyTimeShare = 10, 4
 
 // Saved is the result of saving a node's guests.
 type Saved struct {
@@ -23,15 +24,16 @@ type Saved struct {
 	VMs                           []types.VMID
 }
 
-// rescue is one execution of a saveplan.Plan.
-type rescue struct {
+// saveRun is one execution of a saveplan.Plan.
+type saveRun struct {
 	*evacuator
 
-	cause    types.Cause
+	cause types.Cause
+	// memoryBy is the deadline for the saves of memory.
 	memoryBy time.Time
-	// patience is how long a snapshot or a recovery point may delay its sandbox.
-	patience time.Duration
-	// stops limits the guests that are being stopped.
+	// maxWait is how long the run waits for a snapshot or a recovery point before it cancels that.
+	maxWait time.Duration
+	// stops limits how many guests are stopped concurrently.
 	stops chan struct{}
 
 	savedMu sync.Mutex
@@ -46,30 +48,30 @@ func (ev *evacuator) saveAll(ctx context.Context, cause types.Cause) Saved {
 	defer cancel()
 	deadline, _ := ctx.Deadline()
 	left := time.Until(deadline)
-	rs := &rescue{evacuator: ev, cause: cause, memoryBy: deadline.Add(-left / stopShare), patience: left / stopShare, stops: make(chan struct{}, recoverConcurrency)}
+	sr := &saveRun{evacuator: ev, cause: cause, memoryBy: deadline.Add(-left / stopTimeShare), maxWait: left / stopTimeShare, stops: make(chan struct{}, recoverConcurrency)}
 	if agentv1.Evacuation(ev.evacuation.Load()) == agentv1.Evacuation_EVACUATION_LEAVING {
-		rs.memoryBy = deadline.Add(-left / copyShare)
+		sr.memoryBy = deadline.Add(-left / copyTimeShare)
 	}
 	var each sync.WaitGroup
 	if ev.vms != nil {
-		each.Go(func() { rs.saved.VMs = ev.vms.Interrupt(ctx) })
+		each.Go(func() { sr.saved.VMs = ev.vms.Interrupt(ctx) })
 	}
 	var planned []*instance
 	for _, in := range ev.instances() {
-		if r := in.record(); r.BuildID == "" && !r.State.Ended() { // a canceled build removes its own
+		if r := in.record(); r.BuildID == "" && !r.State.Ended() { // a canceled build removes its sandbox
 			planned = append(planned, in)
 		}
 	}
-	plan, jobs := saveplan.New(ev.sizes(planned), saveplan.Limits{Slots: saveSlots(), MemoryBy: rs.memoryBy, Free: ev.cfg.FreeDisk})
+	plan, jobs := saveplan.New(ev.sizes(planned), saveplan.Limits{Slots: saveSlots(), MemoryBy: sr.memoryBy, Free: ev.disk.Free})
 	for i, in := range planned {
 		each.Go(func() {
 			defer jobs[i].Done()
-			rs.saveOne(ctx, in, jobs[i])
+			sr.saveOne(ctx, in, jobs[i])
 		})
 	}
 	plan.Run()
 	each.Wait()
-	return rs.saved
+	return sr.saved
 }
 
 // sizes estimates what the saves of sandboxes write.
@@ -89,7 +91,7 @@ func (a *Agent) PredictShutdown() saveplan.Forecast {
 			running = append(running, in)
 		}
 	}
-	return saveplan.Predict(a.evacuator.sizes(running), a.cfg.FreeDisk(), saveSlots())
+	return saveplan.Predict(a.evacuator.sizes(running), a.disk.Free(), saveSlots())
 }
 
 // SaveForStop saves everything as for a reboot, before the daemon is stopped. If a sandbox cannot be saved or ctx is canceled, the node
@@ -100,11 +102,11 @@ func (a *Agent) SaveForStop(ctx context.Context) (saved Saved, complete bool) {
 	defer done()
 	evacuated := ev.evacuating()
 	if !evacuated {
-		ev.enter(agentv1.Evacuation_EVACUATION_REBOOTING)
+		ev.setPhase(agentv1.Evacuation_EVACUATION_REBOOTING)
 	}
 	saved = ev.saveAll(ctx, types.CauseShutdown)
 	if complete = saved.Unsaved == 0 && !errors.Is(ctx.Err(), context.Canceled); !complete && !evacuated {
-		ev.resumeWork()
+		ev.cancelEvacuation()
 	}
 	return saved, complete
 }
@@ -112,19 +114,19 @@ func (a *Agent) SaveForStop(ctx context.Context) (saved Saved, complete bool) {
 // preemptible returns a context for long work that holds sandboxes' locks. An evacuation cancels it.
 func (ev *evacuator) preemptible(ctx context.Context) (inner context.Context, done func()) {
 	ctx, cancel := context.WithCancelCause(ctx)
-	ev.work.Store(&cancel, nil)
+	ev.preemptions.Store(&cancel, nil)
 	if err := ev.checkNotEvacuating(); err != nil {
 		cancel(err)
 	}
 	return ctx, func() {
-		ev.work.Delete(&cancel)
+		ev.preemptions.Delete(&cancel)
 		cancel(nil)
 	}
 }
 
-// preempt cancels that work if the node is being evacuated.
+// preempt cancels the preemptible contexts if the node is being evacuated.
 func (ev *evacuator) preempt() {
-	for key := range ev.work.Range {
+	for key := range ev.preemptions.Range {
 		if cancel, ok := key.(*context.CancelCauseFunc); ok && ev.evacuating() {
 			(*cancel)(ev.checkNotEvacuating())
 		}

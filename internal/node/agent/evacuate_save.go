@@ -20,56 +20,56 @@ import (
 // down meanwhile, the next process completes that pause.
 
 // saveOne pauses a sandbox and removes its guest.
-func (rs *rescue) saveOne(ctx context.Context, in *instance, job *saveplan.Job) {
-	if !rs.lockSettled(ctx, in) {
-		if r := in.record(); r.State == types.StateRunning || inMotion(&r) {
-			rs.count(in)
+func (sr *saveRun) saveOne(ctx context.Context, in *instance, job *saveplan.Job) {
+	if !sr.lockWhenStable(ctx, in) {
+		if r := in.record(); r.State == types.StateRunning || mayRunSoon(&r) {
+			sr.count(in)
 		}
 		return
 	}
-	defer rs.release(in)
+	defer sr.release(in)
 	before := in.record()
 	if before.State == types.StateRunning && in.alive() {
-		rs.interrupt(ctx, in, job)
-		rs.count(in)
+		sr.pause(ctx, in, job)
+		sr.count(in)
 	}
-	rs.stops <- struct{}{}
-	defer func() { <-rs.stops }()
+	sr.stops <- struct{}{}
+	defer func() { <-sr.stops }()
 	switch r := in.record(); {
-	case !rs.has(in):
+	case !sr.has(in):
 	case r.Warm:
-		rs.pools.forgetWarm(in)
-		rs.retryLater(ctx, in, rs.guests.clear(ctx, in))
+		sr.pools.forgetWarm(in)
+		sr.retryLater(ctx, in, sr.guests.clear(ctx, in))
 	case r.State == types.StatePaused:
-		rs.retryLater(ctx, in, rs.saver.cleanUpGuest(ctx, in))
-		rs.discard(before.RecoveryPoint.Checkpoint)
+		sr.retryLater(ctx, in, sr.saver.cleanUpGuest(ctx, in))
+		sr.discard(before.RecoveryPoint.Checkpoint)
 	}
 }
 
 // discard deletes a replaced checkpoint now, because the next save may need its space.
-func (rs *rescue) discard(id string) {
+func (sr *saveRun) discard(id string) {
 	if id != "" {
-		_ = rs.saves.Remove(id) // otherwise the next process deletes it
+		_ = sr.saves.Remove(id) // otherwise the next process deletes it
 	}
 }
 
-// inMotion reports whether a sandbox is in a transition after which it may run.
-func inMotion(r *journal.Record) bool {
+// mayRunSoon reports whether a sandbox is in a transition after which it may run.
+func mayRunSoon(r *journal.Record) bool {
 	return r.State == types.StatePausing || r.State == types.StateResuming || isLiveMove(r)
 }
 
-// lockSettled takes in.op once the sandbox is not in motion. It reports false if ctx is done first.
-func (rs *rescue) lockSettled(ctx context.Context, in *instance) bool {
+// lockWhenStable takes in.op once the sandbox is in no such transition. It reports false if ctx is done first.
+func (sr *saveRun) lockWhenStable(ctx context.Context, in *instance) bool {
 	for ctx.Err() == nil {
-		waiting, cancel := context.WithTimeout(ctx, max(rs.patience, evacuationPoll))
+		waiting, cancel := context.WithTimeout(ctx, max(sr.maxWait, evacuationPoll))
 		err := in.lock(waiting)
 		cancel()
 		switch r := in.record(); {
 		case err != nil && in.saving.Load():
-			in.interrupt(rs.checkNotEvacuating())
+			in.interrupt(sr.checkNotEvacuating())
 		case err != nil:
-		case rs.has(in) && inMotion(&r):
-			rs.release(in)
+		case sr.has(in) && mayRunSoon(&r):
+			sr.release(in)
 			retry.Wait(ctx, evacuationPoll)
 		default:
 			return true
@@ -78,22 +78,23 @@ func (rs *rescue) lockSettled(ctx context.Context, in *instance) bool {
 	return false
 }
 
-func (rs *rescue) count(in *instance) {
+// count adds the outcome of a sandbox to the result.
+func (sr *saveRun) count(in *instance) {
 	r := in.record()
-	rs.savedMu.Lock()
-	defer rs.savedMu.Unlock()
-	rs.saved.Sandboxes++
+	sr.savedMu.Lock()
+	defer sr.savedMu.Unlock()
+	sr.saved.Sandboxes++
 	if r.State != types.StatePaused {
-		rs.saved.Unsaved++
+		sr.saved.Unsaved++
 	} else if r.PausedKind == types.CheckpointFiles {
-		rs.saved.FilesOnly++
+		sr.saved.FilesOnly++
 	}
 }
 
 // reason explains a pause. noMemory is why it has only the files, or nil.
-func (rs *rescue) reason(e types.Engine, noMemory error) string {
+func (sr *saveRun) reason(e types.Engine, noMemory error) string {
 	reason := "its node was evacuated"
-	if rs.cause == types.CauseShutdown {
+	if sr.cause == types.CauseShutdown {
 		reason = "its host was shut down"
 	}
 	switch {
@@ -107,17 +108,17 @@ func (rs *rescue) reason(e types.Engine, noMemory error) string {
 	return fmt.Sprintf("%s; only its files were saved: %.*s", reason, maxReasonBytes, noMemory.Error())
 }
 
-// interrupt pauses a running sandbox as the plan allows, so that the server resumes it later. After a failure, it keeps running.
+// pause pauses a running sandbox as the plan allows, so that the server resumes it later. After a failure, it keeps running.
 //
 // Preconditions: the caller holds in.op.
-func (rs *rescue) interrupt(ctx context.Context, in *instance, job *saveplan.Job) {
+func (sr *saveRun) pause(ctx context.Context, in *instance, job *saveplan.Job) {
 	saving, done := in.interruptible(ctx)
 	defer done()
 	grant, err := job.AwaitFiles(saving)
 	if err != nil {
 		return
 	}
-	startedAt, e, lasting := time.Now(), in.record().Engine, context.WithoutCancel(ctx)
+	startedAt, e, detached := time.Now(), in.record().Engine, context.WithoutCancel(ctx)
 	first, expected := e.BestCheckpoint(), grant.NoMemory
 	if grant.Stage {
 		expected = saveplan.ErrNoTime // if the host goes down before the second pass
@@ -125,91 +126,91 @@ func (rs *rescue) interrupt(ctx context.Context, in *instance, job *saveplan.Job
 	if expected != nil {
 		first = types.CheckpointFiles
 	}
-	if err := rs.saver.putPausing(lasting, in, rs.cause, rs.reason(e, expected)); err != nil {
-		rs.log.WarnContext(ctx, "sandbox not paused", slog.String("sandbox_id", string(in.id)), slog.Any("err", err))
+	if err := sr.saver.putPausing(detached, in, sr.cause, sr.reason(e, expected)); err != nil {
+		sr.log.WarnContext(ctx, "sandbox not paused", slog.String("sandbox_id", string(in.id)), slog.Any("err", err))
 		return
 	}
 	in.closeConns()
-	m, noMemory, err := rs.bothPasses(saving, in, job, grant, first)
+	m, noMemory, err := sr.savePasses(saving, in, job, grant, first)
 	if err == nil && m.Kind == types.CheckpointFiles && errors.Is(ctx.Err(), context.Canceled) {
 		err = context.Cause(ctx)
 	}
 	if err == nil {
-		in.creditSince(startedAt)
-		err = rs.commit(lasting, in, &m, rs.reason(e, noMemory))
+		in.extendTimeoutSince(startedAt)
+		err = sr.commit(detached, in, &m, sr.reason(e, noMemory))
 	}
-	if rs.metrics.saved("pause", err, startedAt); err != nil {
-		rs.retryLater(lasting, in, rs.saver.abortPause(lasting, in, err))
+	if sr.metrics.saved("pause", err, startedAt); err != nil {
+		sr.retryLater(detached, in, sr.saver.abortPause(detached, in, err))
 	}
 }
 
-// bothPasses returns the best checkpoint of a pausing sandbox that the plan allows, and why that has no memory.
-func (rs *rescue) bothPasses(ctx context.Context, in *instance, job *saveplan.Job, grant saveplan.Grant, first types.CheckpointKind) (m checkpoint.Manifest, noMemory, err error) {
+// savePasses saves a pausing sandbox in one or two passes, and returns the most complete checkpoint. noMemory is why that has only files.
+func (sr *saveRun) savePasses(ctx context.Context, in *instance, job *saveplan.Job, grant saveplan.Grant, first types.CheckpointKind) (m checkpoint.Manifest, noMemory, err error) {
 	r := in.record()
-	m, err = rs.save(ctx, in, r.Checkpoint, first, grant)
+	m, err = sr.save(ctx, in, r.Checkpoint, first, grant)
 	switch {
 	case err != nil && first == types.CheckpointMemory && ctx.Err() == nil:
 		noMemory = err
-		m, err = rs.save(ctx, in, r.Checkpoint, types.CheckpointFiles, grant)
+		m, err = sr.save(ctx, in, r.Checkpoint, types.CheckpointFiles, grant)
 		return m, noMemory, err
 	case !grant.Stage:
 		return m, grant.NoMemory, err
 	case err == nil:
-		_ = rs.putDurable(ctx, in, r) // the commit tries again
+		_ = sr.putDurable(ctx, in, r) // the commit tries again
 	}
 	if grant, noMemory = job.AwaitMemory(ctx); noMemory != nil {
 		return m, noMemory, err
 	}
-	ctx, cancel := context.WithDeadline(ctx, rs.memoryBy)
+	ctx, cancel := context.WithDeadline(ctx, sr.memoryBy)
 	defer cancel()
 	if !r.Engine.UsesSentry() { // a VM's memory would have its file system frozen
-		if noMemory = rs.guests.engine.Thaw(ctx, in.id); noMemory != nil {
+		if noMemory = sr.guests.engine.Thaw(ctx, in.id); noMemory != nil {
 			return m, noMemory, err
 		}
 	}
 	in.nextPoint = wire.NewPauseID(in.id, r.Generation)
-	whole, noMemory := rs.save(ctx, in, in.nextPoint, types.CheckpointMemory, grant)
+	withMemory, noMemory := sr.save(ctx, in, in.nextPoint, types.CheckpointMemory, grant)
 	if noMemory != nil {
 		return m, noMemory, err
 	}
-	return whole, nil, nil
+	return withMemory, nil, nil
 }
 
-func (rs *rescue) save(ctx context.Context, in *instance, id string, kind types.CheckpointKind, grant saveplan.Grant) (checkpoint.Manifest, error) {
-	if rs.cfg.GrowDisk != nil {
-		rs.cfg.GrowDisk(rs.cfg.ScratchDir, grant.Reserved)
-	}
-	return rs.saver.saveCheckpoint(ctx, in, id, engine.SaveSpec{Kind: engine.SaveKind(kind), Hold: true})
+func (sr *saveRun) save(ctx context.Context, in *instance, id string, kind types.CheckpointKind, grant saveplan.Grant) (checkpoint.Manifest, error) {
+	sr.disk.Grow(sr.cfg.ScratchDir, grant.Reserved)
+	return sr.saver.saveCheckpoint(ctx, in, id, engine.SaveSpec{Kind: engine.SaveKind(kind), Hold: true})
 }
 
 // commit completes the pause with a checkpoint, and deletes the sandbox's other one.
-func (rs *rescue) commit(ctx context.Context, in *instance, m *checkpoint.Manifest, reason string) error {
+func (sr *saveRun) commit(ctx context.Context, in *instance, m *checkpoint.Manifest, reason string) error {
 	r := in.record()
 	if r.Reason, r.PauseReason = reason, reason; !r.RecoveryPoint.Exists() && r.CheckpointEvery() == 0 {
 		r.Expendable = m.ID
 	}
 	in.set(&r)
-	if err := rs.saver.putPaused(ctx, in, m, "sandbox paused"); err != nil {
-		rs.discard(m.ID)
+	if err := sr.saver.putPaused(ctx, in, m, "sandbox paused"); err != nil {
+		sr.discard(m.ID)
 		return err
 	}
 	if in.setNeedsCleanup(true); r.Checkpoint != m.ID {
-		rs.discard(r.Checkpoint)
+		sr.discard(r.Checkpoint)
 	}
-	rs.log.InfoContext(ctx, "sandbox paused", slog.String("op", "pause"), slog.String("sandbox_id", string(in.id)), slog.String("kind", string(m.Kind)),
+	sr.log.InfoContext(ctx, "sandbox paused", slog.String("op", "pause"), slog.String("sandbox_id", string(in.id)), slog.String("kind", string(m.Kind)),
 		slog.Int64("bytes", m.Bytes), slog.String("reason", reason))
 	return nil
 }
 
-// creditSince extends the timeout of an interrupted sandbox by the time that it has waited for its pause to complete. The caller writes the record.
-func (in *instance) creditSince(frozenAt time.Time) {
+// extendTimeoutSince extends the timeout of an interrupted sandbox by the time that it has waited for its pause to complete. The
+// caller writes the record.
+func (in *instance) extendTimeoutSince(frozenAt time.Time) {
 	if r := in.record(); r.Interrupted && !r.EndAt.IsZero() {
 		r.EndAt = r.EndAt.Add(max(0, time.Since(frozenAt)))
 		in.set(&r)
 	}
 }
 
-// returnsReserve reports whether a resuming sandbox gives up its checkpoint, because the saves of a shutdown occupy reserved-disk.
-func (rg *registry) returnsReserve(r *journal.Record) bool {
-	return r.Interrupted && r.Checkpoint != "" && r.Checkpoint == r.Expendable && rg.cfg.DiskPressure() != ""
+// dropsCheckpointOnResume reports whether a resume deletes the checkpoint instead of retaining it as the recovery point. That frees
+// the part of reserved-disk that the saves of a shutdown have taken.
+func (rg *registry) dropsCheckpointOnResume(r *journal.Record) bool {
+	return r.Interrupted && r.Checkpoint != "" && r.Checkpoint == r.Expendable && rg.disk.Pressure() != ""
 }

@@ -16,15 +16,15 @@ import (
 	"github.com/cloister-dev/cloister/internal/rpc/wire"
 )
 
-// lowOnDisk returns connected nodes that reject sandboxes for lack of space while full is true. All have w.image for a template.
-func lowOnDisk(t *testing.T, count int) (nodes []*node, w *peerNetwork, full *atomic.Bool) {
+// lowOnDisk returns connected nodes that reject sandboxes for lack of space after setFull(true). All have w.image for a template.
+func lowOnDisk(t *testing.T, count int) (nodes []*node, w *peerNetwork, setFull func(bool)) {
 	t.Helper()
-	w, full = newPeerNetwork(), &atomic.Bool{}
+	w = newPeerNetwork()
+	disk := &fakeDisk{reserve: 2 << 30, used: 0.5}
+	disk.setFull(false)
 	for range count {
 		m := newTestHost(t)
-		m.near = w
-		m.cfg.UsedDisk = func() float64 { return 0.5 }
-		m.cfg.DiskPressure = func() string { return map[bool]string{true: "full"}[full.Load()] }
+		m.near, m.disk = w, disk
 		if len(nodes) == 0 {
 			w.image = m.realImages("image")
 		} else {
@@ -34,7 +34,7 @@ func lowOnDisk(t *testing.T, count int) (nodes []*node, w *peerNetwork, full *at
 		nodes[len(nodes)-1].fetchImage(w.image, w.add(nodes[0])...)
 	}
 	synctest.Wait()
-	return nodes, w, full
+	return nodes, w, disk.setFull
 }
 
 func (n *node) evictRequest(digest string, peers []*agentv1.Peer) *agentv1.EvictImageRequest {
@@ -94,7 +94,7 @@ func TestEvictLeastRecentlyUsed(t *testing.T) {
 		}
 
 		n.down()
-		m.cfg.UsedDisk = func() float64 { return lowDiskShare }
+		m.disk.used = lowDiskShare
 		n = m.boot()
 		if diff := cmp.Diff([]string{w.image, two}, n.unused()); diff != "" || !n.Load().GetLowDisk() {
 			t.Errorf("load %v; unused images (-want +got):\n%s", n.Load(), diff)
@@ -158,10 +158,10 @@ func TestEvictionSparesImage(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				nodes, w, full := lowOnDisk(t, 2)
+				nodes, w, setFull := lowOnDisk(t, 2)
 				s := scene{n: nodes[1], keeper: nodes[0], w: w, req: nodes[1].evictRequest(w.image, w.add(nodes[0]))}
 				prepare(s)
-				full.Store(true)
+				setFull(true)
 				if got := s.n.evicts(s.req); got != (name == "") {
 					t.Errorf("evicted: %v", got)
 				}
@@ -175,8 +175,8 @@ func TestEvictionSparesImage(t *testing.T) {
 func TestConcurrentEvictions(t *testing.T) {
 	for count := 2; count <= 3; count++ {
 		synctest.Test(t, func(t *testing.T) {
-			nodes, w, full := lowOnDisk(t, count)
-			full.Store(true)
+			nodes, w, setFull := lowOnDisk(t, count)
+			setFull(true)
 			w.whileConfirming(func() { <-time.After(time.Second) })
 			var evicted atomic.Int64
 			var all sync.WaitGroup

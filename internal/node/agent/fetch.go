@@ -6,6 +6,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/image/store"
+	"github.com/cloister-dev/cloister/internal/lib/diskclaim"
 	"github.com/cloister-dev/cloister/internal/node/checkpoint"
 	"github.com/cloister-dev/cloister/internal/node/transfer"
 	agentv1 "github.com/cloister-dev/cloister/internal/rpc/gen/agent/v1"
@@ -38,10 +39,11 @@ func (a *Agent) Fetch(ctx context.Context, req *agentv1.FetchRequest) (*agentv1.
 	}
 	from := sourcesOf(req)
 	from.Project = req.GetProject()
-	if name := req.GetProject(); name != "" { // evacuations, drains and recoveries name none, and may use the reserve
-		var done func()
-		ctx, done = a.chargeNamed(ctx, name)
-		defer done()
+	ctx = diskclaim.Without(ctx) // evacuations, drains and recoveries name no project, and may use the reserve
+	if name := req.GetProject(); name != "" {
+		var release func()
+		ctx, release = a.disk.WithClaim(ctx, types.ParseProject(name))
+		defer release()
 	}
 	var resp *agentv1.FetchResponse
 	var err error

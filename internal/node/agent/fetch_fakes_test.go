@@ -16,6 +16,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/image"
 	"github.com/cloister-dev/cloister/internal/image/store"
+	"github.com/cloister-dev/cloister/internal/lib/diskclaim"
 	"github.com/cloister-dev/cloister/internal/node/journal"
 	"github.com/cloister-dev/cloister/internal/node/transfer"
 	agentv1 "github.com/cloister-dev/cloister/internal/rpc/gen/agent/v1"
@@ -107,7 +108,7 @@ func (m *testHost) realImages(content string) (digest string) {
 	}
 	dir := m.t.TempDir()
 	m.check(os.WriteFile(filepath.Join(dir, "content"), []byte(content), 0o600))
-	im, err := s.Build(m.t.Context(), image.Request{Sources: []string{"dir:" + dir}}, nil)
+	im, err := s.Build(diskclaim.Without(m.t.Context()), image.Request{Sources: []string{"dir:" + dir}}, nil)
 	m.check(err)
 	return im.Digest
 }

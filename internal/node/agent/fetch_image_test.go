@@ -15,6 +15,7 @@ import (
 	"testing/synctest"
 
 	"github.com/cloister-dev/cloister/internal/image"
+	"github.com/cloister-dev/cloister/internal/lib/diskclaim"
 	agentv1 "github.com/cloister-dev/cloister/internal/rpc/gen/agent/v1"
 )
 
@@ -41,9 +42,9 @@ func (n *node) compose(base string, names ...string) string {
 	}
 	n.m.check(w.Close())
 	r := n.imageStore().NewRecorder()
-	layer, err := r.Add(n.m.t.Context(), &buf)
+	layer, err := r.Add(diskclaim.Without(n.m.t.Context()), &buf)
 	n.m.check(errors.Join(err, r.Close()))
-	im, err := n.imageStore().Compose(n.m.t.Context(), base, []string{layer.Digest}, nil)
+	im, err := n.imageStore().Compose(diskclaim.Without(n.m.t.Context()), base, []string{layer.Digest}, nil)
 	n.m.check(err)
 	return im.Digest
 }

@@ -4,7 +4,6 @@ import (
 	"errors"
 	"os"
 	"strings"
-	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
@@ -16,20 +15,18 @@ import (
 func TestDiskPressureRejectsCreates(t *testing.T) {
 	bubble(t, func(m *testHost) {
 		t := m.t
-		var why atomic.Pointer[string]
-		m.cfg.DiskPressure = func() string { return *why.Load() }
-		why.Store(new(""))
+		m.disk.reserve = 2 << 30
 		n := m.boot()
 		n.create()
-		why.Store(new("1GiB free where 5GiB are kept"))
+		m.disk.setFull(true)
 		if _, err := n.Create(t.Context(), request()); !errors.Is(err, errdefs.ErrExhausted) || !strings.Contains(err.Error(), "1GiB free") {
 			t.Errorf("create on a full disk: %v", err)
 		}
 		advanceClock(2 * n.cfg.ReportInterval)
-		if got := m.server.lastLoad().GetDiskPressure(); got != *why.Load() {
+		if got := m.server.lastLoad().GetDiskPressure(); got != "1GiB free on the disk of "+m.dir+", less than reserved-disk (2GiB)" {
 			t.Errorf("the server received %q", got)
 		}
-		why.Store(new(""))
+		m.disk.setFull(false)
 		n.create()
 	})
 }
@@ -58,14 +55,12 @@ func TestMaxSandboxes(t *testing.T) {
 // TestDiskPressureDrainsPools checks that warm sandboxes do not prevent the eviction of their image from a full disk.
 func TestDiskPressureDrainsPools(t *testing.T) {
 	bubble(t, func(m *testHost) {
-		var why atomic.Pointer[string]
-		why.Store(new(""))
-		m.cfg.DiskPressure = func() string { return *why.Load() }
+		m.disk.reserve = 2 << 30
 		m.cfg.WarmMin, m.cfg.WarmMax = 2, 2
 		n := m.boot()
 		n.create()
 		n.eventually("the pool is filled", func() bool { ready, _ := n.pools.Count(); return ready == 2 })
-		why.Store(new("full"))
+		m.disk.setFull(true)
 		advanceClock(10 * time.Second)
 		if ready, _ := n.pools.Count(); ready != 0 {
 			m.t.Errorf("%d warm sandboxes on a full disk", ready)

@@ -19,9 +19,9 @@ func (a *Agent) Load() *agentv1.Load {
 func (a *Agent) loadOf(l *journal.Totals) *agentv1.Load {
 	out := toWireLoad(l, a.used.Now())
 	out.Contention = new(a.guests.cpu.Contention())
-	out.DiskPressure, out.Evacuation = a.cfg.DiskPressure(), agentv1.Evacuation(a.evacuation.Load())
+	out.DiskPressure, out.Evacuation = a.disk.Pressure(), agentv1.Evacuation(a.evacuation.Load())
 	if out.GetDiskPressure() != "" {
-		out.BarredProjects, out.ReserveOpen = a.diskLedger.Barred()
+		out.BarredProjects, out.ReserveOpen = a.disk.BlockedProjects()
 	}
 	reported := l.Admissions
 	for _, r := range a.servers {
@@ -46,11 +46,4 @@ func toWireLoad(l *journal.Totals, u hostinfo.Usage) *agentv1.Load {
 		Warm:      int32(l.Warm.Sandboxes),                         //nolint:gosec // far below 2^31
 		UsedCpu:   u.CPU, UsedMemory: u.Memory, UsedDisk: u.Disk, RunQueue: u.RunQueue,
 	}
-}
-
-func (c *Config) usedDisk() float64 {
-	if c.UsedDisk != nil {
-		return c.UsedDisk()
-	}
-	return hostinfo.DiskShare(c.ScratchDir, c.GrowableBytes(), c.ReturnedBytes())
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/engine"
+	"github.com/cloister-dev/cloister/internal/node/pressure"
 	"github.com/cloister-dev/cloister/internal/node/volume"
 	agentv1 "github.com/cloister-dev/cloister/internal/rpc/gen/agent/v1"
 	"github.com/cloister-dev/cloister/internal/rpc/wire"
@@ -93,7 +94,7 @@ func TestVolumeOwnedByAnotherNode(t *testing.T) {
 		if _, there := m.host.Spec(box); !there {
 			t.Fatal("the sandbox stopped although its node owns the volume")
 		}
-		elsewhere := volume.New(volume.Config{Node: "elsewhere", Dir: t.TempDir(), Dirs: []string{common}})
+		elsewhere := volume.New(volume.Config{Node: "elsewhere", Dir: t.TempDir(), Dirs: []string{common}, Disk: pressure.NewDisk(pressure.DiskConfig{})})
 		if _, err := elsewhere.PutVolume(context.Background(), &agentv1.PutVolumeRequest{Volume: v, Made: true}); err != nil {
 			t.Fatal(err)
 		}

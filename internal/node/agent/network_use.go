@@ -41,22 +41,26 @@ func (in *instance) idlesInNetwork() bool {
 // done. A lost request is repeated when the guest retransmits.
 func (a *Agent) requestWakes(ctx context.Context) error {
 	for ctx.Err() == nil {
-		var ids []string
-		for _, id := range a.guests.network.AwaitWanted(ctx) {
-			ids = append(ids, string(id))
-		}
-		ids = append(ids, a.takeWakes()...)
-		slices.Sort(ids)
-		ids = slices.Compact(ids)
-		a.wakes.Store(&ids)
-		a.wakeReporters()
+		a.requestResume(a.guests.network.AwaitWanted(ctx)...)
 	}
 	return nil
 }
 
-// takeWakes returns the sandboxes that requestWakes has collected since the last call.
-func (a *Agent) takeWakes() []string {
-	if ids := a.wakes.Swap(nil); ids != nil {
+// requestResume adds paused sandboxes to the next report.
+func (rg *registry) requestResume(paused ...types.SandboxID) {
+	ids := rg.takeWakes()
+	for _, id := range paused {
+		ids = append(ids, string(id))
+	}
+	slices.Sort(ids)
+	ids = slices.Compact(ids)
+	rg.wakes.Store(&ids)
+	rg.wakeReporters()
+}
+
+// takeWakes returns the sandboxes that requestResume has collected since the last call.
+func (rg *registry) takeWakes() []string {
+	if ids := rg.wakes.Swap(nil); ids != nil {
 		return *ids
 	}
 	return nil

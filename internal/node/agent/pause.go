@@ -14,6 +14,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/lib/retry"
 	"github.com/cloister-dev/cloister/internal/node/checkpoint"
 	"github.com/cloister-dev/cloister/internal/node/journal"
+	"github.com/cloister-dev/cloister/internal/node/pressure"
 	agentv1 "github.com/cloister-dev/cloister/internal/rpc/gen/agent/v1"
 	"github.com/cloister-dev/cloister/internal/rpc/wire"
 )
@@ -88,8 +89,8 @@ func (sv *saver) pause(ctx context.Context, in *instance, kind types.CheckpointK
 	if !e.SavesMemory() && reason != "" {
 		reason = e.FilesOnly(reason)
 	}
-	admitted, err := sv.guests.admitPause(in, kind, cause)
-	defer admitted()
+	release, err := sv.guests.admitSave(in, kind, pressure.Pause, cause)
+	defer release()
 	if err != nil {
 		return fmt.Errorf("sandbox %s was not paused: %w", in.id, err)
 	}
@@ -224,7 +225,7 @@ func (sv *saver) autoPause(ctx context.Context, in *instance) error {
 		return nil // any remaining work is scheduled for a retry
 	}
 	tries := in.pauseFailed(now())
-	if isRefused(err) { // it waits for space, and retains its processes
+	if pressure.IsRejected(err) { // it waits for space, and retains its processes
 		return sv.postponePause(ctx, in, tries-1, err)
 	}
 	if tries < maxAutoPauses && !errors.Is(err, errdefs.ErrUnsupported) {
@@ -313,7 +314,7 @@ func (sv *saver) recoverPaused(ctx context.Context, in *instance) error {
 	}
 	switch {
 	case r.State == types.StatePausing:
-		in.creditSince(m.CreatedAt)
+		in.extendTimeoutSince(m.CreatedAt)
 		return sv.putPaused(ctx, in, &m, "sandbox paused before a restart of the node")
 	case r.State == types.StateResuming && !r.RollingBack:
 		return sv.abortResume(ctx, in, errdefs.Unavailablef("the node was restarted"))

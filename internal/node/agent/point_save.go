@@ -14,6 +14,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/engine"
 	"github.com/cloister-dev/cloister/internal/lib/retry"
 	"github.com/cloister-dev/cloister/internal/node/journal"
+	"github.com/cloister-dev/cloister/internal/node/pressure"
 	"github.com/cloister-dev/cloister/internal/rpc/wire"
 )
 
@@ -154,11 +155,11 @@ var errInterrupted = errors.New("the save was interrupted")
 //
 // Preconditions: the caller holds in.op.
 func (sv *saver) replacePoint(ctx context.Context, in *instance) error {
-	if why := sv.diskPressureOn(in.record().Project); why != "" {
+	if why := sv.disk.PressureOn(in.record().Project); why != "" {
 		return errdefs.Exhaustedf("node %s is low on disk space: %s", sv.cfg.Name, why)
 	}
-	admitted, err := sv.guests.admitSave(in, in.record().Engine.BestCheckpoint())
-	defer admitted()
+	release, err := sv.guests.admitSave(in, in.record().Engine.BestCheckpoint(), pressure.Write, "")
+	defer release()
 	if err != nil {
 		return err
 	}

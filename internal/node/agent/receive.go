@@ -9,6 +9,7 @@ import (
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
+	"github.com/cloister-dev/cloister/internal/lib/diskclaim"
 	"github.com/cloister-dev/cloister/internal/node/journal"
 	"github.com/cloister-dev/cloister/internal/node/transfer"
 	agentv1 "github.com/cloister-dev/cloister/internal/rpc/gen/agent/v1"
@@ -54,7 +55,8 @@ func (mv *mover) receivedRecord(ctx context.Context, req *agentv1.ReceiveRequest
 	id := req.GetCheckpointId()
 	p, err := mv.artifacts.StoredParcel(id)
 	if isNotFound(err) {
-		if _, _, err := mv.artifacts.Transfers.Checkpoint(ctx, id, sourcesOf(req), true); err != nil {
+		// A recovery may use the reserve.
+		if _, _, err := mv.artifacts.Transfers.Checkpoint(diskclaim.Without(ctx), id, sourcesOf(req), true); err != nil {
 			return nil, err
 		}
 		p, err = mv.artifacts.StoredParcel(id)
@@ -117,8 +119,8 @@ func (mv *mover) receive(ctx context.Context, in *instance, from transfer.Source
 	}
 	ctx, done := in.interruptible(ctx)
 	defer done()
-	ctx, charged := mv.chargeTo(ctx, r.Project)
-	defer charged()
+	ctx, release := mv.disk.WithClaim(ctx, r.Project)
+	defer release()
 	moved, err = mv.fetchFor(ctx, &r, from)
 	if err == nil && isLiveMove(&r) {
 		moved, err = mv.loadGuest(ctx, in, departed, from.Peers)

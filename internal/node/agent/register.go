@@ -38,7 +38,7 @@ func (a *reporter) register(ctx context.Context) (*registration, error) {
 		NodeId: string(a.node), Name: c.Name, Version: c.Version, Architecture: c.Architecture, Kernel: c.Kernel,
 		Engines:  []*nodev1.Engine{{Name: caps.Name, Version: caps.Version, Capabilities: append(slices.Clone(caps.Capabilities), legacy...)}},
 		Capacity: wire.ResourcesToWire(a.journal.Totals().Capacity), Labels: c.Labels, MissingEngines: c.MissingEngines, Projects: c.Projects.Names(),
-		Address: c.address(), CpuFeatures: c.CPUFeatures, Machine: wire.ResourcesToWire(c.Machine), Level: int32(types.CurrentLevel), Rights: rights,
+		Address: c.address(), CpuFeatures: c.CPUFeatures, Machine: wire.ResourcesToWire(a.machine), Level: int32(types.CurrentLevel), Rights: rights,
 	}
 	for _, e := range c.Engines {
 		req.Engines = append(req.Engines, &nodev1.Engine{Name: e.Name, Version: e.Version, Capabilities: e.Capabilities})

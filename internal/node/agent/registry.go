@@ -18,8 +18,10 @@ type registry struct {
 	// checkpointsChanged is called when a sandbox has gained or lost a checkpoint other than by a save. It must not block.
 	checkpointsChanged func(*instance)
 
-	cfg     Config
-	node    types.NodeID
+	cfg  Config
+	node types.NodeID
+	// machine has the host's resources before overcommit and reserve.
+	machine types.Resources
 	log     *slog.Logger
 	metrics *metrics
 	journal *journal.Journal
@@ -28,14 +30,10 @@ type registry struct {
 	clock   *clock
 	tasks   *taskGroup
 	wake    chan struct{} // capacity 1; wakes the reconcile loop
-	// lowMemory is set while the node is short of memory.
-	lowMemory atomic.Bool
-	// The ledgers admit the node's work for projects.
-	diskLedger, memoryLedger *pressure.Ledger
-	// evictable is the memory of the warm and resident guests, in bytes.
-	evictable atomic.Int64
-	// reflinks is set once the node's disk is known to support them.
-	reflinks atomic.Bool
+	disk    *pressure.Disk
+	memory  *pressure.Memory
+	// wakes are the paused sandboxes whose resume the next report requests.
+	wakes atomic.Pointer[[]string]
 	// listeners have capacity 1 and are signaled when there is something to report.
 	listeners []chan struct{}
 	// evacuation is an agentv1.Evacuation.

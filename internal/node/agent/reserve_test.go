@@ -20,7 +20,7 @@ import (
 
 func TestShortageStopsARollback(t *testing.T) {
 	bubble(t, func(m *testHost) {
-		l := m.withReserve()
+		l := m.withLevels()
 		n := m.boot()
 		writer, idle, paused, neighbor := n.create(ownedBy("greedy")), n.create(ownedBy("greedy")), n.create(ownedBy("greedy")), n.create()
 		for _, id := range []types.SandboxID{writer, idle, paused, neighbor} {
@@ -42,7 +42,7 @@ func TestShortageStopsARollback(t *testing.T) {
 
 func TestShortageStopsAPush(t *testing.T) {
 	bubble(t, func(m *testHost) {
-		l := m.withReserve()
+		l := m.withLevels()
 		n := m.boot()
 		n.create()
 		l.consume(m, n.create(ownedBy("greedy")), 1100, 10)
@@ -58,7 +58,7 @@ func TestShortageStopsAPush(t *testing.T) {
 
 func TestShortageStopsAResumedDownload(t *testing.T) {
 	bubbles(t, func(m, other *testHost) {
-		l := other.withReserve()
+		l := other.withLevels()
 		n, to, w := pair(m, other, 12<<20)
 		peers := w.add(n)
 		_, err := to.Fetch(m.t.Context(), &agentv1.FetchRequest{ImageDigest: w.image, TemplateId: template, Peers: peers})
@@ -81,7 +81,7 @@ func TestRefusalSparesOthersThatWaitForTheDownload(t *testing.T) {
 	for _, kind := range []string{"checkpoint", "image"} {
 		t.Run(kind, func(t *testing.T) {
 			bubbles(t, func(m, other *testHost) {
-				l := other.withReserve()
+				l := other.withLevels()
 				n, to, w := pair(m, other, 1<<20)
 				l.consume(other, to.create(ownedBy("greedy")), 1100, 10)
 				peers, proceed := w.add(n), make(chan struct{})
@@ -127,7 +127,7 @@ func (v *fakeVM) Thaw() { v.frozen.Store(false) }
 
 func TestShortageStopsAGrowingVM(t *testing.T) {
 	bubble(t, func(m *testHost) {
-		l, vm := m.withReserve(), &fakeVM{}
+		l, vm := m.withLevels(), &fakeVM{}
 		m.vms = vm
 		n := m.boot()
 		neighbor, own := n.create(), n.create(ownedBy("greedy"))
@@ -149,7 +149,7 @@ func TestShortageStopsAGrowingVM(t *testing.T) {
 
 func TestCreateRightAfterAShortageOfMemory(t *testing.T) {
 	bubble(t, func(m *testHost) {
-		l := m.withReserve()
+		l := m.withLevels()
 		n := m.boot()
 		n.create()
 		l.consume(m, n.create(ownedBy("greedy")), 0, 1100)
@@ -161,14 +161,14 @@ func TestCreateRightAfterAShortageOfMemory(t *testing.T) {
 // TestShortageEndsDuringASample has the neighbor grow in another project's shortage, which ends while the node measures the guests.
 func TestShortageEndsDuringASample(t *testing.T) {
 	bubble(t, func(m *testHost) {
-		l := m.withReserve()
+		l := m.withLevels()
 		var ending atomic.Bool
-		read := m.cfg.Levels
-		m.cfg.Levels = func() (disk, memory pressure.Level) {
-			if disk, memory = read(); ending.Load() {
+		read := m.cfg.MemoryLevel
+		m.cfg.MemoryLevel = func() pressure.Level { // the node reads it after the disk's level
+			if ending.Load() {
 				l.disk.Store(2000)
 			}
-			return disk, memory
+			return read()
 		}
 		n := m.boot()
 		neighbor := n.create()

@@ -74,7 +74,7 @@ func (sv *saver) thaw(ctx context.Context, in *instance, n *journal.Network) err
 	if err := sv.guests.engine.Thaw(ctx, in.id); err != nil {
 		return fmt.Errorf("thaw sandbox %s: %w", in.id, err)
 	}
-	ctx, cancel := context.WithTimeout(ctx, sv.cfg.ClaimTimeout)
+	ctx, cancel := context.WithTimeout(ctx, sv.cfg.InitTimeout)
 	defer cancel()
 	if err := sv.guests.initGuest(ctx, in, nil); err != nil {
 		return err

@@ -131,15 +131,16 @@ func (sv *saver) resumePaused(ctx context.Context, in *instance, w *resumeSpec) 
 			return err
 		}
 	}
-	admitted, err := sv.admitResume(in, in.record())
-	defer admitted()
+	r := in.record()
+	release, err := sv.admitRestore(restoreSpec{Request: resumeRequest(&r), checkpoint: r.Checkpoint, loadsMemory: !in.isResident()})
+	defer release()
 	if err != nil {
 		return err
 	}
-	if err := sv.readmit(ctx, in, in.record()); err != nil {
+	if err := sv.readmit(ctx, in, r); err != nil {
 		return err
 	}
-	r := in.record()
+	r = in.record()
 	if w.cold && r.PausedKind == types.CheckpointMemory {
 		err = sv.bootCold(ctx, in, func() error { return sv.finishResume(ctx, in, w) })
 	} else {
@@ -194,7 +195,7 @@ func (sv *saver) readmit(ctx context.Context, in *instance, r journal.Record) er
 	if err := sv.checkNotEvacuating(); err != nil {
 		return err
 	}
-	if err := sv.checkMemory(r.Project); err != nil && !mustResume(&r) {
+	if err := sv.memory.CheckStart(resumeRequest(&r)); err != nil {
 		return err
 	}
 	return sv.pools.withCapacity(ctx, r.NeededToResume(), func() error {
@@ -217,7 +218,7 @@ func (sv *saver) putRestored(ctx context.Context, in *instance, r journal.Record
 	}
 	at := now()
 	spent := ""
-	if sv.returnsReserve(&r) {
+	if sv.dropsCheckpointOnResume(&r) {
 		spent = r.Checkpoint
 	} else if r.Checkpoint != "" {
 		r.RecoveryPoint, r.NeedsPoint = r.PausePoint(), false

@@ -17,6 +17,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"testing/synctest"
@@ -31,8 +32,11 @@ import (
 	"github.com/cloister-dev/cloister/internal/engine"
 	"github.com/cloister-dev/cloister/internal/engine/fake"
 	"github.com/cloister-dev/cloister/internal/image/store"
+	"github.com/cloister-dev/cloister/internal/lib/diskclaim"
 	"github.com/cloister-dev/cloister/internal/node/checkpoint"
 	"github.com/cloister-dev/cloister/internal/node/journal"
+	"github.com/cloister-dev/cloister/internal/node/loopfs"
+	"github.com/cloister-dev/cloister/internal/node/pressure"
 	"github.com/cloister-dev/cloister/internal/node/transfer"
 	agentv1 "github.com/cloister-dev/cloister/internal/rpc/gen/agent/v1"
 	"github.com/cloister-dev/cloister/internal/rpc/gen/node/v1/nodev1connect"
@@ -45,7 +49,10 @@ const (
 	template = "tmplbase"
 )
 
-func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+func TestMain(m *testing.M) {
+	diskclaim.Require()
+	goleak.VerifyTestMain(m)
+}
 
 func digestOf(name string) string { return fmt.Sprintf("sha256:%x", sha256.Sum256([]byte(name))) }
 
@@ -65,6 +72,7 @@ type testHost struct {
 	net    *fakeNet
 	images *fakeImages
 	server *fakeServer
+	disk   *fakeDisk
 	cfg    Config
 	opt    journal.Options
 	// guest handles requests in place of the guest agent. The caller closes the body.
@@ -106,11 +114,34 @@ func newTestHost(tb testing.TB) *testHost {
 		network: func(f *fakeNet) network { return f }, files: func(f *fakeImages) images { return f },
 		cfg: Config{ScratchDir: "/scratch", Name: "one", WarmMax: -1, MemoryPressure: func() bool { return false }},
 	}
+	m.disk = &fakeDisk{}
+	m.disk.freeMiB.Store(ampleMiB)
 	started := time.Now()
 	m.stream = func(types.SandboxID, *http.Request) io.Reader { return nil }
 	m.cfg.SinceBoot = func() (string, time.Duration) { return "boot", time.Since(started) }
 	m.images.add("one")
 	return m
+}
+
+// ampleMiB is the free space of a disk that no test fills.
+const ampleMiB = 1 << 30
+
+// fakeDisk is the disk of a test's host. Set reserve and used before the node boots.
+type fakeDisk struct {
+	freeMiB atomic.Int64
+	reserve int64
+	used    float64
+}
+
+func (d *fakeDisk) Free() (int64, error) { return d.freeMiB.Load() * mib, nil }
+
+func (d *fakeDisk) Used() float64 { return d.used }
+
+// setFull leaves half of the reserve free, or ample space.
+func (d *fakeDisk) setFull(full bool) {
+	if d.freeMiB.Store(ampleMiB); full {
+		d.freeMiB.Store(d.reserve / 2 / mib)
+	}
 }
 
 // node is one process of the node.
@@ -157,8 +188,11 @@ func (m *testHost) load() *node {
 	if others == nil && m.near != nil {
 		others = dialsAs{m.near, j.NodeID()}
 	}
+	disk := pressure.NewDisk(pressure.DiskConfig{
+		Node: m.cfg.Name, Storage: loopfs.Settings{DataDir: m.dir}, ScratchDir: m.cfg.ScratchDir, Reserve: m.disk.reserve, Meter: m.disk,
+	})
 	a, err := New(m.cfg, Deps{
-		Local: local, RememberSecret: m.remember, MemberOf: rpclink.MemberFrom,
+		Disk: disk, Local: local, RememberSecret: m.remember, MemberOf: rpclink.MemberFrom,
 		Journal: j, Engine: m.engine(fake.New(m.host)), Network: m.network(m.net), Images: m.files(m.images), Peers: others, Bucket: m.bucket, Snapshots: m.saves(saves), Server: m.server,
 		Dial: m.dial, Registerer: prometheus.NewRegistry(), Logger: m.logger, Sentries: m.sentries, VMs: m.vms, CPU: m.cpu,
 	})

@@ -10,6 +10,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/node/checkpoint"
 	"github.com/cloister-dev/cloister/internal/node/journal"
+	"github.com/cloister-dev/cloister/internal/node/pressure"
 	agentv1 "github.com/cloister-dev/cloister/internal/rpc/gen/agent/v1"
 	"github.com/cloister-dev/cloister/internal/rpc/wire"
 )
@@ -57,16 +58,17 @@ func (sv *saver) rollback(ctx context.Context, in *instance, id string, permitte
 		return errdefs.Conflictf("the snapshot has memory, and the sandbox was resized since, from %s: create a new sandbox from the snapshot", sizeText(m.Resources))
 	}
 	replace := sv.rollbackPaused
+	spec := restoreSpec{Request: pressure.Request{Operation: pressure.Restore, Project: in.record().Project}, checkpoint: id, loadsMemory: true}
 	switch r := in.record(); {
 	case r.State == types.StateRunning && in.alive():
-		replace = sv.rollbackRunning
+		replace, spec.Operation, spec.replaces = sv.rollbackRunning, pressure.Rollback, sv.guests.footprint(in.id)
 	case r.State != types.StatePaused:
 		return in.stateError(&r)
 	case r.Guarded && !permitted:
 		return errGuarded(&r)
 	}
-	admitted, err := sv.guests.admitRollback(in, &from.Manifest)
-	defer admitted()
+	release, err := sv.admitRestore(spec)
+	defer release()
 	if err != nil {
 		return err
 	}

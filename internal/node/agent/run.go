@@ -27,7 +27,7 @@ func (a *Agent) reconcile(ctx context.Context) error {
 		case <-timer.C:
 		}
 		a.syncClock(ctx)
-		a.ReleaseBases(func() bool { return a.cfg.DiskPressure() != "" })
+		a.ReleaseBases(func() bool { return a.disk.Pressure() != "" })
 		at := now()
 		actions, next := reconcile.Plan(a.observe(at), at)
 		for _, act := range actions {
@@ -59,9 +59,9 @@ func (a *Agent) observe(at time.Time) *reconcile.State {
 	s.Sandboxes = a.observeSandboxes(at)
 	s.Pools, s.Sentries = a.pools.Observe(), a.guests.sentryPool.State()
 	if len(s.Pools) > 0 || s.Sentries.Want > 0 || slices.ContainsFunc(s.Sandboxes, func(b reconcile.SandboxState) bool { return b.Resident }) {
-		s.Pressure = a.pressure.Now(at, c.MemoryPressure)
+		s.Pressure = a.memoryGauge.Now(at, c.MemoryPressure)
 	}
-	s.DiskFull = len(s.Pools) > 0 && c.DiskPressure() != ""
+	s.DiskFull = len(s.Pools) > 0 && a.disk.Pressure() != ""
 	for i := range s.Pools {
 		s.Filling += s.Pools[i].Filling
 	}

@@ -6,7 +6,6 @@ import (
 	"io"
 	"net/http"
 	"net/http/httptest"
-	"path/filepath"
 	"strings"
 	"sync"
 	"testing"
@@ -21,14 +20,6 @@ import (
 
 func ownedBy(project string) func(*agentv1.CreateRequest) {
 	return func(r *agentv1.CreateRequest) { r.Project = project }
-}
-
-// withReserve is withLevels for a host that also reports disk pressure.
-func (m *testHost) withReserve() *levels {
-	l := m.withLevels()
-	m.cfg.VolumesDir = filepath.Join(m.dir, "volumes")
-	m.cfg.DiskPressure = func() string { return map[bool]string{true: "less than reserved-disk"}[l.disk.Load() < 1000] }
-	return l
 }
 
 // consume gives a guest a usage in MiB, and takes that from the host.
@@ -49,7 +40,7 @@ func (m *testHost) wantRefusal(what string, err error, setting string) {
 
 func TestShortageOfDiskStopsOnlyItsProject(t *testing.T) {
 	bubble(t, func(m *testHost) {
-		l := m.withReserve()
+		l := m.withLevels()
 		n := m.boot()
 		greedy, neighbor := n.create(ownedBy("greedy")), n.create(every("5s"))
 		expiring := n.create(ownedBy("greedy"), func(r *agentv1.CreateRequest) { r.AutoPause = true })
@@ -78,7 +69,7 @@ func TestShortageOfDiskStopsOnlyItsProject(t *testing.T) {
 
 func TestShortageOutlastsAPause(t *testing.T) {
 	bubble(t, func(m *testHost) {
-		l := m.withReserve()
+		l := m.withLevels()
 		n := m.boot()
 		writer, _ := frozenWriter(n, l)
 		m.check(n.pauseIt(writer, kindMemory))
@@ -93,7 +84,7 @@ func TestShortageOutlastsAPause(t *testing.T) {
 
 func TestShortageOfMemoryPausesItsProject(t *testing.T) {
 	bubble(t, func(m *testHost) {
-		l := m.withReserve()
+		l := m.withLevels()
 		l.disk.Store(9000)
 		l.memory.Store(5000)
 		n := m.boot()
@@ -124,7 +115,7 @@ func (f filling) Read(p []byte) (int, error) {
 
 func TestShortageStopsAnUpload(t *testing.T) {
 	bubble(t, func(m *testHost) {
-		l := m.withReserve()
+		l := m.withLevels()
 		n := m.boot()
 		id := string(types.NewVolumeID())
 		_, err := n.PutVolume(m.t.Context(), &agentv1.PutVolumeRequest{Volume: &agentv1.Volume{Id: id, Name: "data", Project: "greedy"}})
@@ -139,7 +130,7 @@ func TestShortageStopsAnUpload(t *testing.T) {
 
 func TestShortageStopsACopy(t *testing.T) {
 	bubbles(t, func(m, to *testHost) {
-		l, peers := to.withReserve(), newPeerNetwork()
+		l, peers := to.withLevels(), newPeerNetwork()
 		m.near, to.near = peers, peers
 		source, target := m.boot(), to.boot()
 		_, err := source.save(source.create(), "snap-1", kindMemory)

@@ -2,6 +2,7 @@ package agent
 
 import (
 	"errors"
+	"path/filepath"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -16,15 +17,14 @@ import (
 )
 
 // levels is the free disk space and memory of a test's host in MiB. Both floors are 1,000.
-type levels struct{ disk, memory atomic.Int64 }
+type levels struct{ disk, memory *atomic.Int64 }
 
 func (m *testHost) withLevels() *levels {
-	l := &levels{}
+	l := &levels{disk: &m.disk.freeMiB, memory: &atomic.Int64{}}
 	l.disk.Store(2000)
 	l.memory.Store(2000)
-	m.cfg.Levels = func() (pressure.Level, pressure.Level) {
-		return pressure.Level{Free: l.disk.Load() << 20, Floor: 1000 << 20}, pressure.Level{Free: l.memory.Load() << 20, Floor: 1000 << 20}
-	}
+	m.disk.reserve, m.cfg.VolumesDir = 1000*mib, filepath.Join(m.dir, "volumes")
+	m.cfg.MemoryLevel = func() pressure.Level { return pressure.Level{Free: l.memory.Load() * mib, Floor: 1000 * mib} }
 	return l
 }
 

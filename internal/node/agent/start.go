@@ -115,7 +115,7 @@ func (gs *guests) boot(ctx context.Context, in *instance) (*guestConn, error) {
 		defer gs.cpu.Prioritize(in.id, engine.GuestStopped)()
 	}
 	copied := !r.Warm && from.Manifest.MustCopyFor(r.Project) // only the checkpoint's own project claims such warm sandboxes
-	if err := gs.launch(ctx, in, engine.Spec{Checkpoint: from.Dir, CopyMemory: copied || gs.returnsReserve(&r), Pooled: r.Warm}); err != nil {
+	if err := gs.launch(ctx, in, engine.Spec{Checkpoint: from.Dir, CopyMemory: copied || gs.dropsCheckpointOnResume(&r), Pooled: r.Warm}); err != nil {
 		return nil, err
 	}
 	g, err := gs.awaitGuest(ctx, in)

@@ -2,7 +2,6 @@ package agent
 
 import (
 	"path/filepath"
-	"sync/atomic"
 	"testing"
 
 	"github.com/cloister-dev/cloister/internal/core/types"
@@ -12,11 +11,9 @@ import (
 
 // TestUnmountHoldsAfterRecovery includes a disk that is too full for a new recovery point. The old one then provides only its files.
 func TestUnmountHoldsAfterRecovery(t *testing.T) {
-	for shortage, want := range map[string]string{"": "later/later", "full": "/saved"} {
+	for full, want := range map[bool]string{false: "later/later", true: "/saved"} {
 		bubble(t, func(m *testHost) {
-			var pressure atomic.Pointer[string]
-			pressure.Store(new(""))
-			m.cfg.VolumesDir, m.cfg.DiskPressure = filepath.Join(m.dir, "volumes"), func() string { return *pressure.Load() }
+			m.cfg.VolumesDir, m.disk.reserve = filepath.Join(m.dir, "volumes"), 2<<30
 			m.engine = func(inner engine.Engine) engine.Engine {
 				return struct {
 					*extractingEngine
@@ -30,13 +27,13 @@ func TestUnmountHoldsAfterRecovery(t *testing.T) {
 				r.AutoPause, r.Volumes = true, []*agentv1.VolumeMount{{VolumeId: volume, Name: "data", Path: "/data", Shared: true}}
 			})
 			n.cycle(id)
-			pressure.Store(&shortage)
+			m.disk.setFull(full)
 			for range 2 {
 				_, err = n.UnmountVolume(t.Context(), &agentv1.UnmountVolumeRequest{Id: string(id), Path: "/data"})
 				m.check(err)
 			}
 			n = n.cutPower()
-			pressure.Store(new(""))
+			m.disk.setFull(false)
 			_, err = n.resumeIt(id, asServer)
 			m.check(err)
 			if spec, _ := m.host.Spec(id); len(spec.Mounts)+len(n.sandbox(id).Volumes) > 0 || m.guestContents(id) != want {

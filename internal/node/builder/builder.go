@@ -12,6 +12,7 @@ import (
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
+	"github.com/cloister-dev/cloister/internal/lib/diskclaim"
 	agentv1 "github.com/cloister-dev/cloister/internal/rpc/gen/agent/v1"
 	"github.com/cloister-dev/cloister/internal/rpc/wire"
 )
@@ -41,6 +42,7 @@ type Config struct {
 type Deps struct {
 	Host   Host
 	Images Images
+	Disk   diskOwner
 	// Holds is shared with the node, which does not delete pinned images.
 	Holds *Holds
 	// Measure is called after each build.
@@ -53,6 +55,7 @@ type Builder struct {
 	node    types.NodeID
 	host    Host
 	images  Images
+	disk    diskOwner
 	holds   *Holds
 	files   *files
 	measure func(err error, began time.Time)
@@ -73,7 +76,7 @@ type Builder struct {
 // New returns an idle Builder.
 func New(cfg Config, d Deps) *Builder {
 	return &Builder{
-		node: cfg.Node, host: d.Host, images: d.Images, holds: d.Holds, files: newFiles(cfg.FilesDir), measure: d.Measure, log: d.Logger,
+		node: cfg.Node, host: d.Host, images: d.Images, disk: d.Disk, holds: d.Holds, files: newFiles(cfg.FilesDir), measure: d.Measure, log: d.Logger,
 		builds: newLane("builds", cfg.MaxBuilds), pulls: newLane("pulls", max(minPulls, cfg.MaxBuilds)),
 		byID: map[string]*build{}, inFlight: map[*build]struct{}{}, bases: map[string]cachedBase{},
 		claims: map[string]stepClaim{}, proxyEnv: cfg.ProxyEnv,
@@ -160,10 +163,10 @@ func (b *Builder) Build(_ context.Context, req *agentv1.BuildRequest) (*agentv1.
 	}
 	work := func(ctx context.Context) (buildResult, error) {
 		if req.GetShared() { // all projects depend on the cluster's own templates
-			return b.execute(ctx, bd, o)
+			return b.execute(diskclaim.Without(ctx), bd, o)
 		}
-		ctx, done := b.host.Charge(ctx, types.ParseProject(o.cache))
-		defer done()
+		ctx, release := b.disk.WithClaim(ctx, types.ParseProject(o.cache))
+		defer release()
 		return b.execute(ctx, bd, o)
 	}
 	if err := b.startBuild(bd, first, o.cache, o.base, work); err != nil {

@@ -16,8 +16,6 @@ import (
 type Host interface {
 	// Go runs work in the background with a context that is canceled at shutdown. It reports false if the node is already shutting down.
 	Go(work func(context.Context)) bool
-	// Charge returns a context whose writes are admitted for a project, until done is called.
-	Charge(ctx context.Context, p types.Project) (inner context.Context, done func())
 	// Open starts a sandbox that is not reported to servers.
 	Open(ctx context.Context, o SandboxSpec) (Sandbox, error)
 	// Built records a template's new image.
@@ -27,6 +25,12 @@ type Host interface {
 	// Released is called after builds have unpinned images.
 	Released()
 	checkpoints
+}
+
+// diskOwner admits the writes to the node's disk.
+type diskOwner interface {
+	// WithClaim returns a context whose writes are admitted for a project, until release is called.
+	WithClaim(ctx context.Context, p types.Project) (inner context.Context, release func())
 }
 
 // checkpoints stores the state that start commands produce.

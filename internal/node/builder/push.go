@@ -37,8 +37,8 @@ func (b *Builder) Push(_ context.Context, req *agentv1.PushRequest) (*agentv1.Pu
 		return &agentv1.PushResponse{}, nil
 	}
 	err := b.startBuild(bd, b.builds, req.GetProject(), r.Digest, func(ctx context.Context) (buildResult, error) {
-		ctx, done := b.host.Charge(ctx, types.ParseProject(r.Project))
-		defer done()
+		ctx, release := b.disk.WithClaim(ctx, types.ParseProject(r.Project))
+		defer release()
 		bd.stage("push", 0, 1)
 		if err := b.images.Push(ctx, r, bd.report); err != nil {
 			b.log.WarnContext(ctx, "push failed", slog.String("build_id", bd.id), slog.String("image", r.Digest), slog.Any("err", err))

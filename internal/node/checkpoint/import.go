@@ -166,8 +166,8 @@ func (im *Import) admitRest() error {
 
 // CheckSpace rejects data that does not fit on the disk, before the disk fills up. what names the data in the error.
 func (s *Store) CheckSpace(what string, bytes int64) error {
-	if grow := s.GrowDisk; grow != nil {
-		grow(s.dir, bytes+spareBytes)
+	if s.Disk != nil {
+		s.Disk.Grow(s.dir, bytes+spareBytes)
 	}
 	free, err := hoststat.FreeBytes(s.dir)
 	if err != nil {

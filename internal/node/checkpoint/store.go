@@ -20,6 +20,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
+	"github.com/cloister-dev/cloister/internal/lib/diskclaim"
 	"github.com/cloister-dev/cloister/internal/lib/durable"
 )
 
@@ -36,8 +37,8 @@ const (
 
 // Store is a directory of checkpoints.
 type Store struct {
-	// GrowDisk, if set, enlarges a directory's file system before a large import. Set it before the first use.
-	GrowDisk func(dir string, bytes int64)
+	// Disk, if set, is grown before a large import. Set it before the first use.
+	Disk diskclaim.Grower
 
 	dir string
 	log *slog.Logger

@@ -120,8 +120,7 @@ func cpuFlags(info []byte) []string {
 	return nil
 }
 
-// Resources returns the host's resources. The disk is that of dir, without the blocks reserved for root.
-func Resources(dir string) types.Resources {
-	space, _ := hoststat.Disk(dir) // an unreadable size is reported as 0
-	return types.Resources{MilliCPU: int64(runtime.NumCPU()) * 1000, MemoryBytes: hoststat.ReadMemory().Total, DiskBytes: space.Used + space.Free}
+// Resources returns the host's resources, with a disk of the given size.
+func Resources(diskBytes int64) types.Resources {
+	return types.Resources{MilliCPU: int64(runtime.NumCPU()) * 1000, MemoryBytes: hoststat.ReadMemory().Total, DiskBytes: diskBytes}
 }

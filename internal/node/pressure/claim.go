@@ -1,64 +1,79 @@
 package pressure
 
-import "github.com/cloister-dev/cloister/internal/core/types"
+import "fmt"
 
 // useStep is how many bytes a stream reserves at a time.
 const useStep = 256 << 10
 
-// Refusal explains why a claim got no space. Free excludes the reservations of other claims.
-type Refusal struct {
-	Level
-
-	// Need is what the claim asked for, and Charged the charge of its project, in bytes.
-	Need, Charged int64
-}
-
-// Claim is what one operation takes for a project. It implements diskclaim.Claim.
+// Claim is the disk space or memory that one operation has reserved. It implements diskclaim.Claim.
 type Claim struct {
 	ledger  *Ledger
-	project types.Project
+	request Request
+	// sharedNode is read when the claim is opened, because its own project may change it.
+	sharedNode bool
 
-	// The ledger's mu guards the rest. reserved is part of *pool, which is the ledger's above or below.
+	// The ledger's mu guards the rest. reserved is part of *sum, which is the ledger's aboveFloor or inReserve.
 	reserved int64
-	pool     *int64
-	done     bool
+	sum      *int64
+	released bool
 }
 
-// Claim starts an operation for a project. The caller ends it with Done.
-func (g *Ledger) Claim(p types.Project) *Claim { return &Claim{ledger: g, project: p, pool: &g.above} }
+// Claim opens an empty claim for an operation. The caller must release it.
+func (g *Ledger) Claim(r Request) *Claim {
+	return &Claim{ledger: g, request: r, sharedNode: g.sharedNode(), sum: &g.aboveFloor}
+}
 
-// hold replaces the reservation. Shared work can outlive its claim, and then reserves nothing. It requires the ledger's mu.
-func (c *Claim) hold(bytes int64, pool *int64) {
-	if c.done {
+// set replaces the reservation. A shared download can outlive its claim, and then reserves nothing. It requires the ledger's mu.
+func (c *Claim) set(bytes int64, sum *int64) {
+	if c.released {
 		bytes = 0
 	}
-	c.ledger.balanceOf(c.project).reserved += bytes - c.reserved
-	*c.pool -= c.reserved
-	*pool += bytes
-	c.reserved, c.pool = bytes, pool
+	if bytes != c.reserved {
+		c.ledger.balanceOf(c.request.Project).reserved += bytes - c.reserved
+	}
+	*c.sum -= c.reserved
+	*sum += bytes
+	c.reserved, c.sum = bytes, sum
 }
 
-// Reserve admits bytes if they fit above the floor, or into the project's share of the reserve. It replaces the previous reservation.
+// Reserve replaces the reservation with one of bytes, if they are admitted. Errors: ErrExhausted.
 func (c *Claim) Reserve(bytes int64) error {
 	g, l := c.ledger, c.ledger.level()
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	bytes = max(0, bytes)
-	c.hold(0, c.pool)
-	// What is partly written counts twice. That must not cost other projects the reserve, which those writes never reach.
-	l.Free = max(l.Free-g.above, min(l.Free, l.Floor)) - g.below
-	switch {
-	case l.Floor == 0 || l.Free >= l.Floor && bytes <= l.Free-l.Floor:
-		c.hold(bytes, &g.above)
-	case bytes <= l.Free && g.mayUseReserve(c.project, l, bytes):
-		c.hold(bytes, &g.below)
-	default:
-		return g.refuse(Refusal{Level: l, Need: bytes, Charged: g.balanceOf(c.project).charged})
+	c.set(0, c.sum)
+	// A reservation that is partly written counts twice. One above the floor must therefore not reduce the reserve.
+	l.Free = max(l.Free-g.aboveFloor, min(l.Free, l.Floor)) - g.inReserve
+	p := g.stateOf(c.request.Project)
+	p.sharedNode = c.sharedNode
+	v := decide(c.request, bytes, l, p)
+	if v == exempt {
+		return nil
 	}
+	b, sum := g.balanceOf(c.request.Project), &g.aboveFloor
+	if v == rejected {
+		return g.reject(explain(l, bytes, b.charged))
+	}
+	if v == fromReserve {
+		sum = &g.inReserve
+	}
+	c.set(max(0, bytes), sum)
 	return nil
 }
 
-// Use charges bytes that no Holding will include. It reserves them if necessary.
+// explain returns the figures of a rejection.
+func explain(l Level, need, charged int64) string {
+	text := fmt.Sprintf("it has %d MiB free and reserves %d MiB", max(0, l.Free)>>20, l.Floor>>20)
+	if need>>20 > 0 {
+		text += fmt.Sprintf(", and the operation needs %d MiB", need>>20)
+	}
+	if charged>>20 > 0 {
+		text += fmt.Sprintf("; the project has taken %d MiB since the node began to run low", charged>>20)
+	}
+	return text
+}
+
+// Use charges bytes that no ProjectUsage will include. It reserves them if necessary.
 func (c *Claim) Use(bytes int64) error {
 	g := c.ledger
 	g.mu.Lock()
@@ -71,17 +86,24 @@ func (c *Claim) Use(bytes int64) error {
 	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	c.hold(max(0, c.reserved-bytes), c.pool)
-	g.balanceOf(c.project).used += bytes
+	c.set(max(0, c.reserved-bytes), c.sum)
+	g.balanceOf(c.request.Project).used += bytes
 	return nil
 }
 
-// Done releases the reservation. It counts against the project until the next sample shows what the operation has taken.
-func (c *Claim) Done() {
+// Cancel drops a reservation that the operation will not use.
+func (c *Claim) Cancel() {
 	c.ledger.mu.Lock()
 	defer c.ledger.mu.Unlock()
-	if c.done = true; c.reserved > 0 {
-		c.ledger.balanceOf(c.project).ended += c.reserved
-		c.hold(0, c.pool)
+	c.set(0, c.sum)
+}
+
+// Release closes the claim. Its reservation counts against the project until the next sample shows what the operation has taken.
+func (c *Claim) Release() {
+	c.ledger.mu.Lock()
+	defer c.ledger.mu.Unlock()
+	if c.released = true; c.reserved > 0 {
+		c.ledger.balanceOf(c.request.Project).released += c.reserved
+		c.set(0, c.sum)
 	}
 }

@@ -9,68 +9,75 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/types"
 )
 
-const (
-	// Projects are charged for what they take while less than chargedFloors times the floor is free.
-	chargedFloors = 2
-	// A project may use the reserve while projectShare times its charge stays free. One part in keptShare of the reserve is for no project.
-	projectShare, keptShare = 2, 4
-)
+// Projects are charged for what they take while less than chargedFloors times the floor is free.
+const chargedFloors = 2
 
-// Nobody owns the work whose project is unknown. It never gets any of the reserve.
-const Nobody types.Project = "(nobody)"
+// UnknownProject is charged for work that names no project. It may never use the reserve.
+const UnknownProject types.Project = "(unknown)"
 
-// Holding is a sample of what a project has of a resource, in bytes.
-type Holding struct {
+// ParseProject returns the project that a request names, or UnknownProject. Servers before 0.5 name none.
+func ParseProject(name string) types.Project {
+	if name == "" {
+		return UnknownProject
+	}
+	return types.ParseProject(name)
+}
+
+// ProjectUsage is a sample of one project's use of a resource, in bytes.
+type ProjectUsage struct {
 	// Bytes is the size of its guests and checkpoints. It may count shared blocks several times.
 	Bytes int64
 	// Written is what its guests have written since the last sample. Unmeasured is the part that may have gone to volumes.
 	Written, Unmeasured int64
 }
 
-// Ledger knows which projects have used up a resource, and admits the node's work for them. It is safe for concurrent use.
+// Ledger records how much of a resource each project has taken near the floor, and the reservations of the open claims.
 type Ledger struct {
-	level  func() Level
-	refuse func(Refusal) error
+	level func() Level
+	// reject returns the error for a rejected claim. detail has the figures.
+	reject func(detail string) error
+	// sharedNode reports whether the node has served several projects.
+	sharedNode func() bool
 
 	mu sync.Mutex
-	// balances has every project that the node has served.
+	// balances has every project that has used the resource.
 	balances map[types.Project]*balance
 	// top is the free amount from which losses are charged.
 	top int64
-	// above and below are the reservations that were admitted above the floor, and from the reserve.
-	above, below int64
+	// aboveFloor and inReserve are the sums of the reservations, by where they were admitted.
+	aboveFloor, inReserve int64
 }
 
+// balance is one project's entry in a Ledger, in bytes.
 type balance struct {
-	// held is the last Holding.Bytes. grown is the net growth by the project's own figures, and charged the part that the host has really lost.
-	held, grown, charged int64
-	// reserved is in open claims. Since the last sample, claims have used some bytes, and ended with others still reserved.
-	reserved, used, ended int64
+	// size is the last ProjectUsage.Bytes. grown is the net growth by those figures, and charged the part that the host has really lost.
+	size, grown, charged int64
+	// reserved is in open claims. Since the last sample, claims have used some bytes, and were released with others still reserved.
+	reserved, used, released int64
 	// added is what the current sample adds to charged.
 	added int64
 }
 
-func (b *balance) total() int64 { return b.charged + b.reserved + b.used + b.ended }
-
-// NewLedger returns a ledger that reads a resource with level, and words its errors with refuse.
-func NewLedger(level func() Level, refuse func(Refusal) error) *Ledger {
-	return &Ledger{level: level, refuse: refuse, balances: map[types.Project]*balance{}}
+func newLedger(level func() Level, reject func(detail string) error) *Ledger {
+	g := &Ledger{level: level, reject: reject, balances: map[types.Project]*balance{}}
+	g.sharedNode = g.Shared
+	return g
 }
 
-// balanceOf requires mu.
+// balanceOf returns a project's balance, and adds it if necessary. It requires mu.
 func (g *Ledger) balanceOf(p types.Project) *balance {
 	b := g.balances[p]
 	if b == nil {
 		b = &balance{}
 	}
-	if p != Nobody {
+	if p != UnknownProject {
 		g.balances[p] = b
 	}
 	return b
 }
 
 // Observe charges the loss of free space to the projects that have grown, and credits those that have shrunk.
-func (g *Ledger) Observe(all map[types.Project]Holding) {
+func (g *Ledger) Observe(all map[types.Project]ProjectUsage) {
 	l := g.level()
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -81,13 +88,13 @@ func (g *Ledger) Observe(all map[types.Project]Holding) {
 	lost := max(0, g.top-l.Free)
 	var charged, added int64
 	for p, b := range g.balances {
-		h := all[p]
-		if b.grown = max(0, b.grown+h.Bytes-b.held+h.Unmeasured+b.used); lost == 0 {
+		u := all[p]
+		if b.grown = max(0, b.grown+u.Bytes-b.size+u.Unmeasured+b.used); lost == 0 {
 			b.grown = 0
 		}
 		b.charged = min(b.charged, b.grown)
-		b.added = min(max(0, h.Bytes-b.held, h.Written)+b.used, b.grown-b.charged)
-		b.held, b.used, b.ended = h.Bytes, 0, 0
+		b.added = min(max(0, u.Bytes-b.size, u.Written)+b.used, b.grown-b.charged)
+		b.size, b.used, b.released = u.Bytes, 0, 0
 		charged, added = charged+b.charged, added+b.added
 	}
 	share := min(1, float64(max(0, lost-charged))/float64(max(1, added)))
@@ -108,44 +115,49 @@ func (g *Ledger) credit(bytes int64) {
 	}
 }
 
-// Shared reports whether the node has served several projects.
+// Shared reports whether several projects have used the resource.
 func (g *Ledger) Shared() bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	return len(g.balances) > 1
 }
 
-// Charge returns the bytes that a project has taken near the floor or below it, and not returned.
-func (g *Ledger) Charge(p types.Project) int64 {
+// Charged returns the bytes that a project has taken near the floor or below it, and not returned.
+func (g *Ledger) Charged(p types.Project) int64 {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	return g.balanceOf(p).charged
 }
 
-// mayUseReserve reports whether a project may take bytes from the reserve. It requires mu.
-func (g *Ledger) mayUseReserve(p types.Project, l Level, bytes int64) bool {
-	b, left := g.balanceOf(p), l.Free-bytes
-	return p != Nobody && len(g.balances) > 1 && left >= l.Floor/keptShare && b.total()+bytes <= left/projectShare
+// stateOf returns what decide needs to know about a project, except sharedNode. It requires mu.
+func (g *Ledger) stateOf(p types.Project) projectState {
+	b := g.balances[p]
+	if b == nil {
+		return projectState{hasNeighbors: len(g.balances) > 0}
+	}
+	return projectState{hasNeighbors: len(g.balances) > 1, balance: b.charged + b.reserved + b.used + b.released}
 }
 
-// Spares reports whether there is a shortage that a project has not caused, so that it may continue in the reserve.
-func (g *Ledger) Spares(p types.Project) bool {
+// decideStart decides whether a project may start work of unknown size.
+func (g *Ledger) decideStart(r Request) verdict {
 	l := g.level()
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	return !l.Recovered() && g.mayUseReserve(p, l, 0)
+	r.Operation = start
+	v := decide(r, 0, l, g.stateOf(r.Project))
+	if v != exempt {
+		g.balanceOf(r.Project)
+	}
+	return v
 }
 
-// Bars reports whether there is a shortage in which a project may not continue.
-func (g *Ledger) Bars(p types.Project) bool {
-	l := g.level()
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	return !l.Recovered() && !g.mayUseReserve(p, l, 0)
+// MayUseReserve reports whether there is a shortage that a project has not caused, so that its guests may continue in the reserve.
+func (g *Ledger) MayUseReserve(p types.Project) bool {
+	return g.decideStart(Request{Project: p}) == fromReserve
 }
 
-// Barred returns the projects that Spares rejects. open is false if it rejects all.
-func (g *Ledger) Barred() (names []string, open bool) {
+// BlockedProjects returns the projects that may not use the reserve in the current shortage. reserveOpen is false if no project may use it.
+func (g *Ledger) BlockedProjects() (names []string, reserveOpen bool) {
 	l := g.level()
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -153,7 +165,7 @@ func (g *Ledger) Barred() (names []string, open bool) {
 		return nil, false
 	}
 	for p := range g.balances {
-		if !g.mayUseReserve(p, l, 0) {
+		if decide(Request{Operation: start, Project: p}, 0, l, g.stateOf(p)) == rejected {
 			names = append(names, p.String())
 		}
 	}

@@ -16,26 +16,28 @@ type host struct {
 	*Ledger
 
 	free int64
-	held map[types.Project]Holding
+	held map[types.Project]ProjectUsage
 }
 
 func newHost(free int64) *host {
-	h := &host{free: free, held: map[types.Project]Holding{}}
-	h.Ledger = NewLedger(func() Level { return Level{Free: h.free * mib, Floor: 1000 * mib} }, func(Refusal) error { return errors.ErrUnsupported })
+	h := &host{free: free, held: map[types.Project]ProjectUsage{}}
+	h.Ledger = newLedger(func() Level { return Level{Free: h.free * mib, Floor: 1000 * mib} }, func(string) error { return errors.ErrUnsupported })
 	h.Observe(nil)
 	return h
 }
 
-// grow changes a project's holding, and takes space from the host.
+// grow changes a project's usage, and takes space from the host.
 func (h *host) grow(p types.Project, by, taken int64) {
-	h.held[p], h.free = Holding{Bytes: h.held[p].Bytes + by*mib}, h.free-taken
+	h.held[p], h.free = ProjectUsage{Bytes: h.held[p].Bytes + by*mib}, h.free-taken
 	h.Observe(h.held)
 }
 
+func (h *host) claim(p types.Project) *Claim { return h.Claim(Request{Project: p}) }
+
 // upload writes up to a limit, and returns what was admitted.
 func (h *host) upload(p types.Project, limit int64) (n int64) {
-	c := h.Claim(p)
-	defer c.Done()
+	c := h.claim(p)
+	defer c.Release()
 	for ; n < limit && c.Use(mib) == nil; n++ {
 		h.grow(p, 0, 1)
 	}
@@ -55,14 +57,14 @@ func TestCauseStopsAtTheFloor(t *testing.T) {
 		h.grow("greedy", -800, 0)
 		h.grow("large", 0, -h.upload("large", 20))
 	}
-	if barred, open := h.Barred(); !open || !slices.Equal(barred, []string{"greedy"}) || !h.Spares("large") || h.Spares(Nobody) {
-		t.Errorf("barred: %v, open: %v", barred, open)
+	if blocked, open := h.BlockedProjects(); !open || !slices.Equal(blocked, []string{"greedy"}) || !h.MayUseReserve("large") || h.MayUseReserve(UnknownProject) {
+		t.Errorf("blocked: %v, open: %v", blocked, open)
 	}
 	if n := h.upload("large", 9000); n != 333 {
 		t.Errorf("the neighbor got %d MiB, want a third of the reserve", n)
 	}
-	if h.grow("greedy", 0, -1400); h.Charge("greedy") != 0 {
-		t.Errorf("%d bytes are still charged", h.Charge("greedy"))
+	if h.grow("greedy", 0, -1400); h.Charged("greedy") != 0 {
+		t.Errorf("%d bytes are still charged", h.Charged("greedy"))
 	}
 }
 
@@ -84,15 +86,15 @@ func TestManyProjectsLeaveSpace(t *testing.T) {
 
 func TestOpenClaimsCount(t *testing.T) {
 	h := newHost(9000)
-	first := h.Claim("a")
-	if first.Reserve(7000*mib) != nil || h.Claim("a").Reserve(2000*mib) == nil || h.Claim("a").Reserve(math.MaxInt64) == nil {
+	first := h.claim("a")
+	if first.Reserve(7000*mib) != nil || h.claim("a").Reserve(2000*mib) == nil || h.claim("a").Reserve(math.MaxInt64) == nil {
 		t.Error("want only the first claim admitted")
 	}
-	if h.free = 2100; h.Claim("b").Reserve(100*mib) != nil {
+	if h.free = 2100; h.claim("b").Reserve(100*mib) != nil {
 		t.Error("a claim that is nearly written blocks another project")
 	}
-	first.Done()
-	if first.Reserve(900*mib) != nil || h.Claim("a").Reserve(900*mib) != nil {
+	first.Release()
+	if first.Reserve(900*mib) != nil || h.claim("a").Reserve(900*mib) != nil {
 		t.Error("a finished claim reserves space")
 	}
 }

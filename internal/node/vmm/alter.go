@@ -84,7 +84,7 @@ func (m *instance) resize(ctx context.Context, vm *types.VM) error {
 	case more.DiskBytes < 0:
 		return errdefs.Invalidf("disk of %s: VM %s has %s, and disks can only grow: shrinking would lose data", types.FormatBytes(vm.DiskBytes), rec.Name, types.FormatBytes(rec.DiskBytes))
 	}
-	if err := m.cfg.Capacity.Claim(ctx, "the disk of VM "+rec.Name, more); err != nil {
+	if err := m.cfg.Capacity.Allocate(ctx, "the disk of VM "+rec.Name, more); err != nil {
 		return err
 	}
 	if err := m.grow(ctx, rec, vm.DiskBytes); err != nil {
@@ -111,7 +111,7 @@ func (ms *Manager) Snapshot(ctx context.Context, id types.VMID, name string) (In
 			return err
 		}
 		held := types.Resources{DiskBytes: rec.DiskBytes}
-		if err := m.cfg.Capacity.Claim(ctx, "a snapshot of VM "+rec.Name, held); err != nil {
+		if err := m.cfg.Capacity.Allocate(ctx, "a snapshot of VM "+rec.Name, held); err != nil {
 			return err
 		}
 		if err := m.createSnapshot(ctx, name); err != nil {

@@ -41,8 +41,8 @@ func newMemoryBudget(cfg *Config) (*memoryBudget, error) {
 	return &memoryBudget{limit: int64(float64(cfg.MemoryBytes) * ratio), used: make(map[types.VMID]int64)}, nil
 }
 
-// claim reserves a VM's memory. Errors: ErrExhausted.
-func (b *memoryBudget) claim(vm *types.VM) error {
+// allocate reserves a VM's memory. Errors: ErrExhausted.
+func (b *memoryBudget) allocate(vm *types.VM) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	delete(b.used, vm.ID)
@@ -72,10 +72,10 @@ func (ms *Manager) MemoryLimit() int64 { return ms.memory.limit }
 
 // claimRunning reserves the CPUs and the memory of a VM that is about to start.
 func (ms *Manager) claimRunning(ctx context.Context, vm *types.VM) error {
-	if err := ms.memory.claim(vm); err != nil {
+	if err := ms.memory.allocate(vm); err != nil {
 		return err
 	}
-	err := ms.cfg.Capacity.Claim(ctx, "VM "+vm.Name, running(vm))
+	err := ms.cfg.Capacity.Allocate(ctx, "VM "+vm.Name, running(vm))
 	if err != nil {
 		ms.memory.set(vm.ID, 0)
 	}

@@ -212,7 +212,7 @@ func (m *instance) receive(ctx context.Context, c *types.VMCopy, from *tar.Reade
 		return err
 	}
 	held := heldDisk(&rec)
-	if err := m.cfg.Capacity.Claim(ctx, "VM "+rec.Name, held); err != nil {
+	if err := m.cfg.Capacity.Allocate(ctx, "VM "+rec.Name, held); err != nil {
 		return err
 	}
 	if err = m.receiveFiles(c, &rec, from); err == nil {

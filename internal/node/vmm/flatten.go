@@ -28,7 +28,7 @@ func (ms *Manager) Flatten(ctx context.Context, id types.VMID, asImage bool, rea
 		err = errors.Join(err, f.Close(), os.Remove(f.Name()), ms.cfg.Capacity.Adjust(context.WithoutCancel(ctx), types.Resources{}.Sub(held)))
 	}()
 	_, err = ms.withIdleDisk(ctx, id, func(m *instance, rec *record) error {
-		if err := ms.cfg.Capacity.Claim(ctx, "a copy of the disk of VM "+rec.Name, types.Resources{DiskBytes: copies * rec.DiskBytes}); err != nil {
+		if err := ms.cfg.Capacity.Allocate(ctx, "a copy of the disk of VM "+rec.Name, types.Resources{DiskBytes: copies * rec.DiskBytes}); err != nil {
 			return err
 		}
 		held.DiskBytes = copies * rec.DiskBytes

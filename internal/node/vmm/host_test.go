@@ -64,13 +64,13 @@ func newHost(t *testing.T) *host {
 	return h
 }
 
-func (h *host) charge(ctx context.Context, _ types.Project) (inner context.Context, done func()) {
+func (h *host) WithClaim(ctx context.Context, _ types.Project) (inner context.Context, done func()) {
 	return diskclaim.With(ctx, &h.space), func() {}
 }
 
 func (h *host) open(t *testing.T) *vmm.Manager {
 	t.Helper()
-	ms, err := vmm.New(t.Context(), vmm.Config{Dir: h.dir, Node: "aaaaaa", Cgroups: h, Networks: h, Capacity: h, Charge: h.charge, Agent: func() ([]byte, error) { return []byte("agent"), nil }, Logger: slog.New(slog.DiscardHandler)})
+	ms, err := vmm.New(t.Context(), vmm.Config{Dir: h.dir, Node: "aaaaaa", Cgroups: h, Networks: h, Capacity: h, Disk: h, Agent: func() ([]byte, error) { return []byte("agent"), nil }, Logger: slog.New(slog.DiscardHandler)})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -144,7 +144,7 @@ func (h *host) SetPolicy(_ context.Context, _ types.SandboxID, p guestnet.Policy
 func (h *host) Release(context.Context, types.SandboxID) error { return nil }
 
 // Claim implements capacity.
-func (h *host) Claim(_ context.Context, what string, size types.Resources) error {
+func (h *host) Allocate(_ context.Context, what string, size types.Resources) error {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	next := h.held.Add(size)

@@ -134,7 +134,7 @@ func (m *instance) create(ctx context.Context, first *types.FirstBoot) error {
 		return err
 	}
 	held := types.Resources{DiskBytes: rec.DiskBytes}
-	if err := m.cfg.Capacity.Claim(ctx, "VM "+rec.Name, held); err != nil {
+	if err := m.cfg.Capacity.Allocate(ctx, "VM "+rec.Name, held); err != nil {
 		return err
 	}
 	err := m.createDir(&rec)

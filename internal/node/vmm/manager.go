@@ -40,10 +40,16 @@ type networks interface {
 
 // capacity is the node capacity that sandboxes and VMs share.
 type capacity interface {
-	// Claim allocates resources if they are available. Errors: ErrExhausted.
-	Claim(ctx context.Context, what string, size types.Resources) error
+	// Allocate allocates resources if they are available. Errors: ErrExhausted.
+	Allocate(ctx context.Context, what string, size types.Resources) error
 	// Adjust accounts for resources that are already in use, or frees some.
 	Adjust(ctx context.Context, by types.Resources) error
+}
+
+// diskOwner admits the writes to the node's disk.
+type diskOwner interface {
+	// WithClaim returns a context whose writes are admitted for a project, until release is called.
+	WithClaim(ctx context.Context, p types.Project) (inner context.Context, release func())
 }
 
 // Config holds the settings and dependencies of the VM manager. Resolvers and the memory fields are optional.
@@ -54,14 +60,13 @@ type Config struct {
 	Cgroups   groups
 	Networks  networks
 	Capacity  capacity
+	Disk      diskOwner
 	Resolvers func() []netip.Addr
 	// MemoryBytes is the physical memory for guests, and MemoryOvercommit the setting overcommit-vm-memory.
 	MemoryBytes      int64
 	MemoryOvercommit float64
 	// MayEmulate returns an error if no VM may start without KVM. It may be nil.
 	MayEmulate func() error
-	// Charge returns a context whose writes are admitted for a project, until done is called. Default: all are admitted.
-	Charge func(ctx context.Context, p types.Project) (inner context.Context, done func())
 	// Agent returns the guest agent's binary.
 	Agent  func() ([]byte, error)
 	Logger *slog.Logger

@@ -25,18 +25,15 @@ func (r *record) frozen() bool {
 	return r.Status.State == types.VMPaused && r.Status.Reason == frozenReason
 }
 
-// Charge returns a context whose writes are admitted for a project, until done is called.
-func (ms *Manager) Charge(ctx context.Context, p types.Project) (inner context.Context, done func()) {
-	if ms.cfg.Charge == nil {
-		return ctx, func() {}
-	}
-	return ms.cfg.Charge(ctx, p)
+// WithClaim returns a context whose writes are admitted for a project, until release is called.
+func (ms *Manager) WithClaim(ctx context.Context, p types.Project) (inner context.Context, release func()) {
+	return ms.cfg.Disk.WithClaim(ctx, p)
 }
 
 // checkSpace rejects work that writes little but lets a disk grow, if the VM's project is out of space.
 func (m *instance) checkSpace(ctx context.Context, rec *record) error {
-	ctx, done := m.Charge(ctx, rec.Project)
-	defer done()
+	ctx, release := m.WithClaim(ctx, rec.Project)
+	defer release()
 	return diskclaim.From(ctx).Reserve(metadataBytes)
 }
 
@@ -75,7 +72,7 @@ func (m *instance) admitCopies(ctx context.Context, rec *record, copies int64) (
 	if err != nil {
 		return nil, err
 	}
-	ctx, release := m.Charge(ctx, rec.Project)
+	ctx, release := m.WithClaim(ctx, rec.Project)
 	claim := diskclaim.From(ctx)
 	if err := claim.Reserve(copies * bytes); err != nil {
 		release()

@@ -26,7 +26,7 @@ func TestDiskWorkIsAdmitted(t *testing.T) {
 	}
 	held, next := h.allocatedResources(), m
 	next.ID, next.Name = types.NewVMID(), "two"
-	ctx, done := ms.Charge(t.Context(), m.Project)
+	ctx, done := ms.WithClaim(t.Context(), m.Project)
 	defer done()
 	refused := func(what string, err error) {
 		t.Helper()

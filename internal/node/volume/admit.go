@@ -13,22 +13,34 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/lib/diskclaim"
 	"github.com/cloister-dev/cloister/internal/lib/sparse"
+	"github.com/cloister-dev/cloister/internal/node/pressure"
 )
 
-// chargeOwner returns a context whose writes are admitted for a volume's project.
-func (k *Manager) chargeOwner(ctx context.Context, id types.VolumeID) (inner context.Context, done func()) {
+// Disk is the node's disk. *pressure.Disk implements it.
+type Disk interface {
+	// WithClaim returns a context whose writes are admitted for a project, until release is called.
+	WithClaim(ctx context.Context, p types.Project) (inner context.Context, release func())
+	// Available returns how many more bytes may be allocated in a directory.
+	Available(dir string) (int64, error)
+	diskclaim.Grower
+	// Growable returns by how many bytes the file system of Config.Dir can still grow. It takes them from that of Config.DataDir.
+	Growable() int64
+}
+
+// withClaim returns a context whose writes are admitted for a volume's project.
+func (k *Manager) withClaim(ctx context.Context, id types.VolumeID) (inner context.Context, release func()) {
 	var label []byte
 	if id.Valid() {
 		label, _ = os.ReadFile(k.labelFile(id)) // missing for volumes from before 0.3
 	}
 	project, _, _ := strings.Cut(string(label), "/")
-	return k.cfg.Charge(ctx, project)
+	return k.cfg.Disk.WithClaim(ctx, pressure.ParseProject(project))
 }
 
 // onNodeDisk reports whether a path takes space from the node: in its file system, or in the one that its storage image grows into. The
 // files of a volume with a size or on a storage server do not.
 func (k *Manager) onNodeDisk(path string) bool {
-	return sameFileSystem(k.cfg.Dir, path) || k.cfg.Growable != nil && sameFileSystem(k.cfg.DataDir, path) && k.cfg.Growable() > 0
+	return sameFileSystem(k.cfg.Dir, path) || sameFileSystem(k.cfg.DataDir, path) && k.cfg.Disk.Growable() > 0
 }
 
 func sameFileSystem(a, b string) bool {
@@ -41,8 +53,8 @@ func (k *Manager) admitted(id types.VolumeID, q *request, do func(*request) erro
 	if q.r.Method != http.MethodPut && q.r.Method != http.MethodPost || !k.onNodeDisk(q.root.Name()) {
 		return do(q)
 	}
-	ctx, done := k.chargeOwner(q.r.Context(), id)
-	defer done()
+	ctx, release := k.withClaim(q.r.Context(), id)
+	defer release()
 	body := &chargedBody{ReadCloser: q.r.Body, claim: diskclaim.From(ctx)}
 	if err := body.claim.Use(diskclaim.EntryBytes); err != nil {
 		return err

@@ -14,16 +14,42 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/lib/diskclaim"
 	"github.com/cloister-dev/cloister/internal/lib/diskclaim/claimtest"
+	"github.com/cloister-dev/cloister/internal/node/pressure"
 	agentv1 "github.com/cloister-dev/cloister/internal/rpc/gen/agent/v1"
 )
 
-// limitTo admits a number of bytes for all projects.
-func (k *Manager) limitTo(bytes int64) {
-	limit := &claimtest.Limit{}
-	limit.Left.Store(bytes)
-	k.cfg.Charge = func(ctx context.Context, _ string) (context.Context, func()) {
-		return diskclaim.With(ctx, limit), func() {}
+// testDisk is a disk without a reserve. Its fields replace the results of its methods, unless they are zero.
+type testDisk struct {
+	Disk
+
+	limit               *claimtest.Limit
+	available, growable int64
+}
+
+func newTestDisk() *testDisk { return &testDisk{Disk: pressure.NewDisk(pressure.DiskConfig{})} }
+
+func (d *testDisk) WithClaim(ctx context.Context, p types.Project) (inner context.Context, release func()) {
+	if d.limit == nil {
+		return d.Disk.WithClaim(ctx, p)
 	}
+	return diskclaim.With(ctx, d.limit), func() {}
+}
+
+func (d *testDisk) Available(dir string) (int64, error) {
+	if d.available == 0 {
+		return d.Disk.Available(dir)
+	}
+	return d.available, nil
+}
+
+func (d *testDisk) Growable() int64 { return d.growable }
+
+// limitTo admits a number of bytes for all projects.
+func (k *Manager) limitTo(bytes int64) *testDisk {
+	d := newTestDisk()
+	d.limit, k.cfg.Disk = &claimtest.Limit{}, d
+	d.limit.Left.Store(bytes)
+	return d
 }
 
 func TestRestoreIsAdmitted(t *testing.T) {
@@ -65,9 +91,9 @@ func TestUploadBesideTheStorageImage(t *testing.T) {
 	if err := k.put(t.Context(), v, false); err != nil {
 		t.Fatal(err)
 	}
-	k.limitTo(0)
+	disk := k.limitTo(0)
 	for growable, refused := range map[int64]bool{0: false, 1 << 30: true} {
-		k.cfg.Growable = func() int64 { return growable }
+		disk.growable = growable
 		w, r := httptest.NewRecorder(), httptest.NewRequestWithContext(t.Context(), http.MethodPut, "/volumes/"+string(id)+"/file?path=a&force=true", strings.NewReader("data"))
 		if k.Content(func(context.Context) bool { return true }).ServeHTTP(w, r); refused && w.Code != http.StatusInsufficientStorage || !refused && w.Code >= http.StatusBadRequest {
 			t.Errorf("the image can grow by %d bytes: status %d: %s", growable, w.Code, w.Body)

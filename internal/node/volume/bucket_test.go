@@ -34,7 +34,7 @@ func bucketOf(t *testing.T) (store *s3.Bucket, machine func(name string) *Manage
 		t.Fatal(err)
 	}
 	return store, func(name string) *Manager {
-		return New(Config{Node: types.NodeID(name), Dir: filepath.Join(t.TempDir(), name), Bucket: store, Log: slog.New(slog.DiscardHandler)})
+		return New(Config{Node: types.NodeID(name), Dir: filepath.Join(t.TempDir(), name), Bucket: store, Disk: newTestDisk(), Log: slog.New(slog.DiscardHandler)})
 	}
 }
 

@@ -19,7 +19,7 @@ import (
 // newManagerWithDirs returns the manager of a host whose settings allow a directory.
 func newManagerWithDirs(t *testing.T, name types.NodeID, dirs ...string) *Manager {
 	t.Helper()
-	return New(Config{Node: name, Dir: filepath.Join(t.TempDir(), "volumes"), Mounts: filepath.Join(t.TempDir(), "mounts"), Dirs: dirs, Plugins: t.TempDir(), Log: slog.New(slog.DiscardHandler)})
+	return New(Config{Node: name, Dir: filepath.Join(t.TempDir(), "volumes"), Mounts: filepath.Join(t.TempDir(), "mounts"), Dirs: dirs, Plugins: t.TempDir(), Disk: newTestDisk(), Log: slog.New(slog.DiscardHandler)})
 }
 
 func onPath(dir string) *agentv1.Storage {

@@ -20,7 +20,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/lib/diskclaim"
 	"github.com/cloister-dev/cloister/internal/lib/durable"
-	"github.com/cloister-dev/cloister/internal/lib/hoststat"
+	"github.com/cloister-dev/cloister/internal/node/pressure"
 	"github.com/cloister-dev/cloister/internal/node/volume/backup"
 	"github.com/cloister-dev/cloister/internal/node/volume/netfs"
 	agentv1 "github.com/cloister-dev/cloister/internal/rpc/gen/agent/v1"
@@ -44,15 +44,8 @@ type Config struct {
 	// Secrets is the directory with the secrets that storage classes refer to. Mounts is where remote file systems are mounted, and must be
 	// outside Dir.
 	Secrets, Mounts string
-	// Free returns how many more bytes volumes may use on a directory's disk. Default: all free space.
-	Free func(dir string) (int64, error)
-	// Grow, if set, enlarges a directory's file system before a volume is allocated there.
-	Grow func(dir string, bytes int64)
-	// Growable, if set, returns by how many bytes Dir's file system can still grow. It takes them from DataDir's.
-	Growable func() int64
-	// Charge returns a context whose writes are admitted for a project, until done is called. Default: all are admitted.
-	Charge func(ctx context.Context, project string) (inner context.Context, done func())
-	Log    *slog.Logger
+	Disk            Disk
+	Log             *slog.Logger
 }
 
 // Manager manages a node's volumes and serves the volume RPCs.
@@ -81,12 +74,6 @@ type Manager struct {
 
 // New returns a Manager for the volumes in the directory.
 func New(cfg Config) *Manager {
-	if cfg.Free == nil {
-		cfg.Free = hoststat.FreeBytes
-	}
-	if cfg.Charge == nil {
-		cfg.Charge = func(ctx context.Context, _ string) (context.Context, func()) { return ctx, func() {} }
-	}
 	k := &Manager{cfg: cfg, servers: netfs.New(cfg.Mounts), poke: make(chan struct{}, 1), drop: make(chan struct{}, 1), backups: newBackupScheduler(), mounts: make(map[types.VolumeID]string)}
 	k.pendingDelete, k.partials = k.ownDirs(), findPartials(cfg.Dir)
 	for dir := range k.pendingDelete {
@@ -128,8 +115,8 @@ func (k *Manager) unknown(id types.VolumeID) error {
 
 // PutVolume implements agent.v1.
 func (k *Manager) PutVolume(ctx context.Context, req *agentv1.PutVolumeRequest) (*agentv1.PutVolumeResponse, error) {
-	ctx, done := k.cfg.Charge(ctx, req.GetVolume().GetProject())
-	defer done()
+	ctx, release := k.cfg.Disk.WithClaim(ctx, pressure.ParseProject(req.GetVolume().GetProject()))
+	defer release()
 	if req.GetRecover() {
 		at, err := k.recover(ctx, req.GetVolume())
 		if err != nil {
@@ -257,8 +244,8 @@ func (k *Manager) copyFiles(ctx context.Context, from types.VolumeID, to *agentv
 // ResizeVolume implements agent.v1.
 func (k *Manager) ResizeVolume(ctx context.Context, req *agentv1.ResizeVolumeRequest) (*agentv1.ResizeVolumeResponse, error) {
 	id := types.VolumeID(req.GetVolumeId())
-	ctx, done := k.chargeOwner(ctx, id)
-	defer done()
+	ctx, release := k.withClaim(ctx, id)
+	defer release()
 	d, err := k.recordedDriver(id)
 	if r, ok := d.(resizer); ok && err == nil {
 		err = r.resize(ctx, id, req.GetSizeBytes())

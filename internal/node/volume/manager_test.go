@@ -15,7 +15,7 @@ import (
 
 func newTestManager(t *testing.T) *Manager {
 	t.Helper()
-	return New(Config{Node: "aaaaaa", Dir: filepath.Join(t.TempDir(), "volumes"), Log: slog.New(slog.DiscardHandler)})
+	return New(Config{Node: "aaaaaa", Dir: filepath.Join(t.TempDir(), "volumes"), Disk: newTestDisk(), Log: slog.New(slog.DiscardHandler)})
 }
 
 func (k *Manager) createTestVolume(t *testing.T) (id types.VolumeID, files string) {

@@ -177,7 +177,7 @@ func (r *retainer) copyOne(root *os.Root, f engine.OpenFile) error {
 		if sparse.Reflink(copied, 0, from, 0, info.Size()) == nil {
 			return nil
 		}
-		if free, err := r.cfg.Free(r.source.Retained); err != nil || free < st.Blocks*512 {
+		if free, err := r.cfg.Disk.Available(r.source.Retained); err != nil || free < st.Blocks*512 {
 			return cmp.Or(err, errdefs.Exhaustedf("no disk space for a copy of %.200q", f.Path))
 		}
 		_, err := sparse.Clone(copied, from)

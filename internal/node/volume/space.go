@@ -19,7 +19,7 @@ import (
 func (k *Manager) allocate(ctx context.Context, path string, size int64) error {
 	k.allocMu.Lock()
 	defer k.allocMu.Unlock()
-	free, err := k.cfg.Free(filepath.Dir(path))
+	free, err := k.cfg.Disk.Available(filepath.Dir(path))
 	if err != nil {
 		return err
 	}
@@ -42,9 +42,7 @@ func (k *Manager) allocate(ctx context.Context, path string, size int64) error {
 		}
 		defer func() { _ = claim.Use(more) }() // it is reserved
 	}
-	if k.cfg.Grow != nil {
-		k.cfg.Grow(filepath.Dir(path), more)
-	}
+	k.cfg.Disk.Grow(filepath.Dir(path), more)
 	err = unix.Fallocate(int(f.Fd()), 0, 0, size)
 	switch {
 	case errors.Is(err, unix.ENOSPC), errors.Is(err, unix.EFBIG), errors.Is(err, unix.EDQUOT):

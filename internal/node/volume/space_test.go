@@ -71,7 +71,7 @@ func TestResizeWithoutSpace(t *testing.T) {
 		t.Errorf("resize beyond the disk's size: %v", err)
 	}
 	same("refused")
-	k.cfg.Free = func(string) (int64, error) { return 1 << 40, nil } // as if others took the space concurrently
+	k.cfg.Disk = &testDisk{Disk: newTestDisk(), available: 1 << 40} // as if others took the space concurrently
 	if err := resize(); !errors.Is(err, errdefs.ErrExhausted) {
 		t.Errorf("resize after the free space was taken: %v", err)
 	}
@@ -79,7 +79,7 @@ func TestResizeWithoutSpace(t *testing.T) {
 	if err := errors.Join(unmountDisk(filepath.Dir(files)), os.Truncate(disk, 64*mib)); err != nil {
 		t.Fatal(err)
 	}
-	k.cfg.Free = nil
+	k.cfg.Disk = newTestDisk()
 	k = New(k.cfg)
 	same("after a crash")
 	if _, err := k.Files(t.Context(), types.VolumeID(id)); err != nil {

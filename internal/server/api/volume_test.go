@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/cloister-dev/cloister/internal/core/types"
+	"github.com/cloister-dev/cloister/internal/node/pressure"
 	"github.com/cloister-dev/cloister/internal/node/volume"
 	agentv1 "github.com/cloister-dev/cloister/internal/rpc/gen/agent/v1"
 	"github.com/cloister-dev/cloister/internal/server"
@@ -27,7 +28,7 @@ func (h handlerTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 
 // TestVolumeContent accesses a volume's files with its token, both unmounted and mounted.
 func TestVolumeContent(t *testing.T) {
-	keeper := volume.New(volume.Config{Dir: t.TempDir(), Log: slog.New(slog.DiscardHandler)})
+	keeper := volume.New(volume.Config{Dir: t.TempDir(), Disk: pressure.NewDisk(pressure.DiskConfig{}), Log: slog.New(slog.DiscardHandler)})
 	files := keeper.Content(func(context.Context) bool { return true })
 	c := servertest.NewCluster(t, func(cfg *server.Config) {
 		cfg.NodeFiles = func(types.NodeID) (*http.Client, error) { return &http.Client{Transport: handlerTransport{files}}, nil }

@@ -29,7 +29,9 @@ import (
 	"github.com/cloister-dev/cloister/internal/node/checkpoint"
 	"github.com/cloister-dev/cloister/internal/node/guestnet"
 	"github.com/cloister-dev/cloister/internal/node/journal"
+	"github.com/cloister-dev/cloister/internal/node/loopfs"
 	"github.com/cloister-dev/cloister/internal/node/overlay"
+	"github.com/cloister-dev/cloister/internal/node/pressure"
 	agentv1 "github.com/cloister-dev/cloister/internal/rpc/gen/agent/v1"
 	nodev1 "github.com/cloister-dev/cloister/internal/rpc/gen/node/v1"
 	"github.com/cloister-dev/cloister/test/harness"
@@ -126,6 +128,7 @@ func newNode(tb testing.TB, third byte) *node {
 	scratch := filepath.Join(dir, "scratch")
 	n.must(os.Mkdir(scratch, 0o700))
 	n.Agent, err = agent.New(agent.Config{ScratchDir: scratch, GuestArgs: []string{"/bin/guest"}, WarmMax: -1}, agent.Deps{
+		Disk:    pressure.NewDisk(pressure.DiskConfig{Storage: loopfs.Settings{DataDir: dir}, ScratchDir: scratch}),
 		Journal: jr, Engine: eng, Network: between, Images: n.images, Snapshots: saves, Server: server{}, Peers: peers{}, Logger: log,
 	})
 	n.must(err)

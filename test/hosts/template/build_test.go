@@ -32,7 +32,9 @@ import (
 	"github.com/cloister-dev/cloister/internal/node/checkpoint"
 	"github.com/cloister-dev/cloister/internal/node/guestnet"
 	"github.com/cloister-dev/cloister/internal/node/journal"
+	"github.com/cloister-dev/cloister/internal/node/loopfs"
 	"github.com/cloister-dev/cloister/internal/node/overlay"
+	"github.com/cloister-dev/cloister/internal/node/pressure"
 	agentv1 "github.com/cloister-dev/cloister/internal/rpc/gen/agent/v1"
 	nodev1 "github.com/cloister-dev/cloister/internal/rpc/gen/node/v1"
 	"github.com/cloister-dev/cloister/test/harness"
@@ -117,6 +119,7 @@ func start(t *testing.T) *node {
 	a, err := agent.New(agent.Config{
 		Name: "builder", ScratchDir: filepath.Join(dir, "scratch"), FilesDir: filepath.Join(dir, "files"), WarmMax: -1, Resolvers: func() []netip.Addr { return resolvers },
 	}, agent.Deps{
+		Disk:    pressure.NewDisk(pressure.DiskConfig{Storage: loopfs.Settings{DataDir: dir}, ScratchDir: filepath.Join(dir, "scratch")}),
 		Journal: jr, Engine: eng, Network: between, Images: images, Snapshots: saves, Server: server{}, Registerer: prometheus.NewRegistry(), Logger: log,
 	})
 	must(t, err)

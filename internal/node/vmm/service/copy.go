@@ -10,6 +10,7 @@ import (
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
+	"github.com/cloister-dev/cloister/internal/lib/diskclaim"
 	"github.com/cloister-dev/cloister/internal/node/journal"
 	"github.com/cloister-dev/cloister/internal/node/vmm"
 	"github.com/cloister-dev/cloister/internal/rpc/vmstream"
@@ -45,8 +46,8 @@ func (s *Service) receive(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
-	ctx, done := s.charge(r.Context(), &c)
-	defer done()
+	ctx, release := s.withClaim(r.Context(), &c)
+	defer release()
 	if _, err := s.vms.Import(journal.WithReservation(ctx, c.Reservation), &c, r.Body); err != nil {
 		return err
 	}
@@ -54,12 +55,12 @@ func (s *Service) receive(w http.ResponseWriter, r *http.Request) error {
 	return nil
 }
 
-// charge returns the context that admits an incoming VM.
-func (s *Service) charge(ctx context.Context, c *types.VMCopy) (inner context.Context, done func()) {
+// withClaim returns the context that admits an incoming VM. One that a drain moves may use the reserve.
+func (s *Service) withClaim(ctx context.Context, c *types.VMCopy) (inner context.Context, release func()) {
 	if c.Moving && !c.Charged {
-		return ctx, func() {}
+		return diskclaim.Without(ctx), func() {}
 	}
-	return s.vms.Charge(ctx, c.VM.Project)
+	return s.vms.WithClaim(ctx, c.VM.Project)
 }
 
 func (s *Service) copyOf(r *http.Request) (types.VMCopy, error) {
@@ -81,8 +82,8 @@ func (s *Service) arrive(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 	return s.moveLive(w, r, func(ctx context.Context, from vmstream.Streams) error {
-		ctx, done := s.charge(ctx, &c)
-		defer done()
+		ctx, release := s.withClaim(ctx, &c)
+		defer release()
 		return s.vms.Arrive(ctx, &c.VM, from)
 	})
 }

@@ -13,6 +13,7 @@ import (
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
+	"github.com/cloister-dev/cloister/internal/lib/diskclaim"
 	"github.com/cloister-dev/cloister/internal/node/journal"
 	"github.com/cloister-dev/cloister/internal/node/vmm"
 	agentv1 "github.com/cloister-dev/cloister/internal/rpc/gen/agent/v1"
@@ -206,11 +207,11 @@ func (s *Service) putImage(w http.ResponseWriter, r *http.Request) error {
 	if err := s.gate.CheckServer(); err != nil {
 		return err
 	}
-	ctx := r.Context()
-	if name := r.URL.Query().Get("project"); name != "" { // a drain names none, and may use the reserve
-		var done func()
-		ctx, done = s.vms.Charge(ctx, types.ParseProject(name))
-		defer done()
+	ctx := diskclaim.Without(r.Context()) // a drain names no project, and may use the reserve
+	if name := r.URL.Query().Get("project"); name != "" {
+		var release func()
+		ctx, release = s.vms.WithClaim(ctx, types.ParseProject(name))
+		defer release()
 	}
 	if err := s.vms.PutImage(ctx, r.PathValue("digest"), r.Body); err != nil {
 		return err

@@ -111,8 +111,8 @@ func (v *Repository) listIfOwner(ctx context.Context) ([]string, error) {
 	return all, err
 }
 
-// Claim fences hosts with a lower generation, so that their backups fail.
-func (v *Repository) Claim(ctx context.Context) error {
+// Fence makes the backups of hosts with a lower generation fail.
+func (v *Repository) Fence(ctx context.Context) error {
 	if _, err := v.listIfOwner(ctx); err != nil {
 		return err
 	}

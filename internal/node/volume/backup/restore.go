@@ -14,10 +14,10 @@ import (
 	"github.com/cloister-dev/cloister/internal/node/filetree"
 )
 
-// Restore claims the directory, which fences lower generations, and restores the last backup into the empty directory dir. Errors:
+// Restore fences lower generations, and restores the last backup into the empty directory dir. Errors:
 // ErrNotFound if there is no backup, ErrConflict if a higher generation has claimed it. The context's diskclaim admits the writes.
 func (v *Repository) Restore(ctx context.Context, dir, state string) (Info, error) {
-	if err := v.Claim(ctx); err != nil {
+	if err := v.Fence(ctx); err != nil {
 		return Info{}, err
 	}
 	all, err := v.listIfOwner(ctx)

@@ -8,14 +8,14 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/types"
 )
 
-// TestClaim checks that other allocations share the capacity with sandboxes.
-func TestClaim(t *testing.T) {
+// TestAllocate checks that other allocations share the capacity with sandboxes.
+func TestAllocate(t *testing.T) {
 	j := open(t, types.Resources{MilliCPU: 2000, MemoryBytes: 2 << 30, DiskBytes: 10 << 30})
 	size := types.Resources{MilliCPU: 1500, MemoryBytes: 1 << 30, DiskBytes: 1 << 30}
-	if err := j.Claim(t.Context(), "a machine", size); err != nil {
+	if err := j.Allocate(t.Context(), "a machine", size); err != nil {
 		t.Fatal(err)
 	}
-	if err := j.Claim(t.Context(), "another one", size); !errors.Is(err, errdefs.ErrExhausted) {
+	if err := j.Allocate(t.Context(), "another one", size); !errors.Is(err, errdefs.ErrExhausted) {
 		t.Errorf("claim beyond the capacity: %v", err)
 	}
 	if j.Fits(size) {

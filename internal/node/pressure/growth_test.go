@@ -1,14 +1,14 @@
-package daemon
+package pressure
 
 import (
 	"testing"
 	"time"
 
-	"github.com/cloister-dev/cloister/internal/daemon/config"
+	"github.com/cloister-dev/cloister/internal/node/loopfs"
 )
 
 func TestHeadroomFollowsTheDemand(t *testing.T) {
-	m := &diskMonitor{cfg: &config.Config{DataDir: t.TempDir()}}
+	d := NewDisk(DiskConfig{Storage: loopfs.Settings{DataDir: t.TempDir()}})
 	for i, step := range []struct {
 		demandGiB int64
 		after     time.Duration
@@ -25,9 +25,9 @@ func TestHeadroomFollowsTheDemand(t *testing.T) {
 		{10, 3 * time.Hour, 0},
 		{30_000, 0, 512},
 	} {
-		m.provide(step.demandGiB << 30)
-		m.relax(step.demandGiB<<30, time.Now().Add(step.after))
-		if got := m.headroom.Load() >> 30; got != step.wantGiB {
+		d.Provide(step.demandGiB << 30)
+		d.growth.lowerHeadroom(step.demandGiB<<30, time.Now().Add(step.after))
+		if got := d.growth.headroom.Load() >> 30; got != step.wantGiB {
 			t.Errorf("step %d: a headroom of %d GiB, want %d", i, got, step.wantGiB)
 		}
 	}

@@ -7,9 +7,9 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/types"
 )
 
-// Claim allocates resources for something other than a sandbox, such as a VM. The allocation is not stored, so the caller must restore it
+// Allocate allocates resources for something other than a sandbox, such as a VM. The allocation is not stored, so the caller must restore it
 // with Adjust after each Open. Errors: ErrExhausted, with the missing resources in its text.
-func (j *Journal) Claim(ctx context.Context, what string, size types.Resources) error {
+func (j *Journal) Allocate(ctx context.Context, what string, size types.Resources) error {
 	return j.commit(ctx, false, func(_ context.Context, t *tx) error {
 		if why := t.totals.shortfall(size, 0); why != "" {
 			return errdefs.Exhaustedf("no capacity for %s: %s", what, why)

@@ -1,12 +1,3 @@
-// Package pressure decides which projects and sandboxes cause a shortage of a node's disk space or memory.
-//
-// A Tracker charges each loss of free space below the floor to the sandboxes that grew in the meantime. A sandbox that is charged more than
-// a sixteenth of what is left must stop. So a fast consumer stops early, its neighbors continue, and together they never take everything.
-//
-// A Ledger charges losses to projects, and admits the node's own work for them. The project that has used up the space stops at the floor.
-// The others continue in the reserve below it.
-//
-// The package does no I/O and reads no clock. A Ledger's lock guards its balances and its claims.
 package pressure
 
 import (
@@ -20,7 +11,7 @@ import (
 const (
 	// allowanceShare is the fraction of the free space that one sandbox may take during a shortage.
 	allowanceShare = 16
-	// minAllowance spares the small writes with which a user frees space, in bytes.
+	// minAllowance permits the small writes with which a user frees space, in bytes.
 	minAllowance = 4 << 20
 	// minStep is the smallest change of the free space that is worth a sample, in bytes.
 	minStep = 1 << 20
@@ -28,42 +19,7 @@ const (
 	maxSampleAge = 5 * time.Second
 	maxAmpleAge  = time.Minute
 	ampleFloors  = 4
-
-	// fastestBytes is the consumption per second and CPU that Interval allows for, on at least minCPUs.
-	fastestBytes, minCPUs    = 2 << 30, 2
-	minInterval, maxInterval = 20 * time.Millisecond, time.Second
 )
-
-// Level is the free amount of a resource and the floor below which it is short, in bytes. The zero Level is never short.
-type Level struct{ Free, Floor int64 }
-
-// Short reports whether less than the floor is free.
-func (l Level) Short() bool { return l.Floor > 0 && l.Free < l.Floor }
-
-// Critical reports whether only the part of the reserve is left that no project may use.
-func (l Level) Critical() bool { return l.Free < l.Floor/keptShare }
-
-// Recovered reports whether a shortage is over. The margin avoids flapping.
-func (l Level) Recovered() bool { return l.Floor == 0 || l.Free >= l.Floor+l.Floor/10 }
-
-// Fits reports whether bytes can be taken without coming near the floor.
-func (l Level) Fits(bytes int64) bool { return l.Floor == 0 || l.Free-bytes >= 2*l.Floor }
-
-// Interval returns when to read the level again: before the consumers on a host with cpus can reach the floor.
-func (l Level) Interval(cpus int) time.Duration {
-	if l.Floor == 0 {
-		return maxInterval
-	}
-	rate := fastestBytes * float64(max(minCPUs, cpus))
-	return max(minInterval, time.Duration(min(1, float64(l.Free-l.Floor)/rate)*float64(maxInterval)))
-}
-
-// MemoryFloor returns the floor for a node whose sandboxes may use budget bytes of memory. It exceeds 1 GiB only on a host that has the
-// memory for that, and the CPUs to take it before the node reacts.
-func MemoryFloor(budget int64, cpus int) int64 {
-	large := min(budget/32, int64(cpus)*256<<20)
-	return max(min(max(budget/16, 256<<20), budget/8, 1<<30), large)
-}
 
 // NoGuest is the Usage.Guest of a sandbox that does not run. It retains its charge.
 const NoGuest = -1
@@ -79,7 +35,8 @@ type Usage struct {
 	Written int64
 }
 
-// Tracker follows one resource. The zero value is ready for use.
+// Tracker finds the sandboxes that exhaust one resource. A sandbox that is charged more than a sixteenth of what is left must stop. So a
+// fast consumer stops early, its neighbors continue, and together they never take everything. The zero value is ready for use.
 type Tracker struct {
 	// ByProject makes the sandboxes of a project share one allowance.
 	ByProject bool
