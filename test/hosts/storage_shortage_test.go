@@ -93,8 +93,18 @@ func TestFullDiskFreezesTheWriter(t *testing.T) {
 	}
 }
 
+// TestFullMemoryPausesTheCause lets all sandboxes fit into the budget, so that a starved daemon does not fail the test.
 func TestFullMemoryPausesTheCause(t *testing.T) {
 	t.Parallel()
+	t.Run("one burst", func(t *testing.T) { exhaustMemory(t, 245, "dd if=/dev/zero of=/dev/shm/a bs=1M count=570") })
+	t.Run("continued growth", func(t *testing.T) {
+		exhaustMemory(t, 255, "dd if=/dev/zero of=/dev/shm/a bs=1M count=540 && for ((i = 0; i < 15; i++)); do sleep 1; dd if=/dev/zero of=/dev/shm/$i bs=1M count=2; done")
+	})
+}
+
+// exhaustMemory runs a command that causes a shortage beside two neighbors, and checks that only its sandbox is paused, until they free memory.
+func exhaustMemory(t *testing.T, neighborMiB int, grow string) {
+	t.Helper()
 	var info unix.Sysinfo_t
 	if err := unix.Sysinfo(&info); err != nil {
 		t.Fatal(err)
@@ -104,10 +114,8 @@ func TestFullMemoryPausesTheCause(t *testing.T) {
 		"--sandbox-memory", "1150MiB", "--pool-max", "0", "--pool-min", "0", "--parked-sentries", "0")
 	largest, neighbors := create(t, d).ID, []string{create(t, d).ID, create(t, d).ID}
 	for _, id := range neighbors {
-		run(t, d, id, "dd if=/dev/zero of=/dev/shm/a bs=1M count=255")
+		run(t, d, id, fmt.Sprintf("dd if=/dev/zero of=/dev/shm/a bs=1M count=%d", neighborMiB))
 	}
-	// All fit into the budget, so that a starved daemon does not fail the test. It can miss the burst, and stops only a sandbox that still grows.
-	const grow = "dd if=/dev/zero of=/dev/shm/a bs=1M count=540 && for ((i = 0; i < 15; i++)); do sleep 1; dd if=/dev/zero of=/dev/shm/$i bs=1M count=2; done"
 	run(t, d, largest, "(sleep 2; "+grow+"; echo status $? >done) </dev/null >/dev/null 2>&1 &")
 	awaitReason(t, d, largest, "paused", "its node is low on memory, and sandbox "+largest)
 	for _, id := range neighbors {

@@ -18,7 +18,6 @@ import (
 	"github.com/cloister-dev/cloister/internal/node/builder"
 	"github.com/cloister-dev/cloister/internal/node/hostinfo"
 	"github.com/cloister-dev/cloister/internal/node/pressure"
-	"github.com/cloister-dev/cloister/internal/node/shortage"
 	"github.com/cloister-dev/cloister/internal/node/transfer"
 	"github.com/cloister-dev/cloister/internal/node/volume"
 	"github.com/cloister-dev/cloister/internal/node/warmpool"
@@ -41,7 +40,6 @@ type Agent struct {
 	mover        *mover
 	creator      *creator
 	evacuator    *evacuator
-	shortage     *shortage.Monitor // may be nil
 	egressFilter egressFilter
 	servers      []*reporter // the first is the primary
 

@@ -11,6 +11,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/node/journal"
 	"github.com/cloister-dev/cloister/internal/node/pressure"
+	"github.com/cloister-dev/cloister/internal/node/shortage"
 )
 
 // registry holds the node's sandboxes and the dependencies that all components share.
@@ -32,6 +33,8 @@ type registry struct {
 	wake    chan struct{} // capacity 1; wakes the reconcile loop
 	disk    *pressure.Disk
 	memory  *pressure.Memory
+	// shortage is nil if the engine cannot measure and freeze guests.
+	shortage *shortage.Monitor
 	// wakes are the paused sandboxes whose resume the next report requests.
 	wakes atomic.Pointer[[]string]
 	// listeners have capacity 1 and are signaled when there is something to report.
@@ -114,6 +117,9 @@ func (rg *registry) put(ctx context.Context, in *instance, r journal.Record, cha
 	}
 	if old.RecoveryPoint.Checkpoint != r.RecoveryPoint.Checkpoint || old.State != r.State && (r.Gone() || old.State == types.StateMigrating) {
 		rg.checkpointsChanged(in)
+	}
+	if rg.shortage != nil && old.State != types.StateRunning && r.State == types.StateRunning {
+		rg.shortage.Started(in.id)
 	}
 	rg.wakeReconciler()
 	if len(changes) > 0 {

@@ -114,3 +114,42 @@ func TestLowMemoryPausesTheCause(t *testing.T) {
 		}
 	})
 }
+
+// TestBurstOfMemoryIsNoticed has a sandbox take memory once, and then stop growing.
+func TestBurstOfMemoryIsNoticed(t *testing.T) {
+	for _, when := range []string{"between a reading and its sample", "before its first sample"} {
+		t.Run(when, func(t *testing.T) {
+			bubble(t, func(m *testHost) {
+				l := m.withLevels()
+				var afterReading atomic.Pointer[func()]
+				read := m.cfg.MemoryLevel
+				m.cfg.MemoryLevel = func() pressure.Level {
+					level := read()
+					if f := afterReading.Swap(nil); f != nil {
+						(*f)()
+					}
+					return level
+				}
+				n := m.boot()
+				neighbor := n.create()
+				elapse(6 * time.Second)
+				id := n.create()
+				synctest.Wait()
+				burst := func() {
+					m.check(m.host.SetUsage(id, engine.Stats{MemoryBytes: 1500 * mib}))
+					l.memory.Store(500)
+				}
+				if when == "before its first sample" {
+					burst()
+				} else {
+					elapse(6 * time.Second)
+					l.memory.Store(1500) // the reading sees only the start of the burst
+					afterReading.Store(&burst)
+				}
+				if elapse(time.Second); !m.host.Frozen(id) || m.host.Frozen(neighbor) {
+					m.t.Errorf("the cause is %q, and its neighbor %q", n.state(id), n.state(neighbor))
+				}
+			})
+		})
+	}
+}

@@ -44,12 +44,18 @@ type Tracker struct {
 	at       time.Time
 	level    Level
 	accounts map[types.SandboxID]account
+	// started has the initial usage of the guests that have started since the last sample.
+	started map[types.SandboxID]Usage
+	// grown is the growth in the last sample. unexplained is the part of it that level does not show.
+	grown, unexplained int64
 }
 
 type account struct {
 	Usage
 
 	grown, charged int64
+	// deferred is the part of grown that the next sample charges.
+	deferred int64
 	// active means that this sample has charged it, or that it has returned with a charge.
 	active bool
 }
@@ -64,7 +70,15 @@ func (t *Tracker) Due(l Level, now time.Time) bool {
 	return l.Floor > 0 && (moved >= max(minStep, (l.Free-l.Floor)/8) || now.Sub(t.at) >= age)
 }
 
-// Observe takes a sample, and returns the sandboxes that must stop, largest first.
+// Start records the usage with which a guest has started, so that its first sample shows its growth.
+func (t *Tracker) Start(u Usage) {
+	if t.started == nil {
+		t.started = map[types.SandboxID]Usage{}
+	}
+	t.started[u.ID] = u
+}
+
+// Observe records a sample that was taken after the reading l, and returns the sandboxes that must stop, largest first.
 func (t *Tracker) Observe(l Level, all []Usage, now time.Time) (causes []Usage) {
 	accounts, grown := make(map[types.SandboxID]account, len(all)), int64(0)
 	for _, u := range all {
@@ -89,23 +103,41 @@ func (t *Tracker) Observe(l Level, all []Usage, now time.Time) (causes []Usage) 
 			causes = append(causes, a.Usage)
 		}
 	}
-	t.at, t.level, t.accounts = now, l, accounts
+	t.grown, t.unexplained = grown, grown-(t.level.Free-l.Free)
+	t.at, t.level, t.accounts, t.started = now, l, accounts, nil
 	slices.SortFunc(causes, func(x, y Usage) int { return cmp.Or(cmp.Compare(y.Bytes, x.Bytes), cmp.Compare(x.ID, y.ID)) })
 	return causes
 }
 
-// carry returns a sandbox's account with its earlier charge, and its growth since the last sample.
+// Recheck takes a reading from after the last sample. That sample may include growth which came after its own reading, and whose loss only
+// the next reading shows. Recheck defers such growth to the next sample.
+func (t *Tracker) Recheck(l Level) {
+	late := min(t.unexplained, t.level.Free-l.Free, t.grown)
+	if late <= 0 {
+		return
+	}
+	for id, a := range t.accounts {
+		a.deferred = int64(float64(a.grown) * float64(late) / float64(t.grown))
+		t.accounts[id] = a
+	}
+}
+
+// carry returns a sandbox's account with its earlier charge, and its growth since the last sample or since its guest started.
 func (t *Tracker) carry(u Usage, l Level) account {
 	a := account{Usage: u}
-	switch was, ok := t.accounts[u.ID]; {
-	case !ok || l.Recovered():
-	case was.Guest != u.Guest || u.Guest == NoGuest:
-		a.charged, a.active = was.charged, u.Guest != NoGuest && l.Short()
-	default:
-		a.grown, a.charged = max(0, u.Bytes-was.Bytes), max(0, was.charged+min(0, u.Bytes-was.Bytes))
+	if was, ok := t.accounts[u.ID]; ok && was.Guest == u.Guest && u.Guest != NoGuest {
+		a.grown, a.charged = max(0, was.deferred+u.Bytes-was.Bytes), max(0, was.charged+min(0, u.Bytes-was.Bytes))
 		if t.level.Short() { // before the shortage, the samples are too far apart
 			a.grown = max(a.grown, u.Written-was.Written)
 		}
+	} else {
+		a.charged, a.active = was.charged, ok && u.Guest != NoGuest && l.Short()
+		if first, ok := t.started[u.ID]; ok && first.Guest == u.Guest {
+			a.grown = max(0, u.Bytes-first.Bytes)
+		}
+	}
+	if l.Recovered() {
+		a.charged = 0
 	}
 	return a
 }

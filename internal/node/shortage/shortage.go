@@ -4,8 +4,8 @@
 // the running state, and its Cause marks it. Freezing frees no memory, so the Monitor also pauses a sandbox of the project that has caused
 // a shortage of memory, and requests its resume once it fits again.
 //
-// The package changes guests only through the interfaces Sandboxes and VMs. The goroutine of Monitor.Run owns all state but the set of
-// actions in flight.
+// The package changes guests only through the interfaces Sandboxes and VMs. The goroutine of Monitor.Run owns all state but the queue of
+// started guests and the set of actions in flight.
 package shortage
 
 import (
@@ -23,13 +23,16 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/engine"
-	"github.com/cloister-dev/cloister/internal/lib/retry"
 	"github.com/cloister-dev/cloister/internal/node/checkpoint"
 	"github.com/cloister-dev/cloister/internal/node/journal"
 	"github.com/cloister-dev/cloister/internal/node/pressure"
 )
 
-const reasonLowDisk = "its node is low on disk space"
+const (
+	reasonLowDisk = "its node is low on disk space"
+	// maxStarted limits the started guests that wait to be measured.
+	maxStarted = 1024
+)
 
 // Sandboxes are the sandboxes of a node. Freeze, Thaw and Pause wait for the operation in flight, and ignore a sandbox that no longer runs.
 type Sandboxes interface {
@@ -87,6 +90,7 @@ type Monitor struct {
 	// noneFrozenAt is when no sandbox was last frozen for memory. resumedAt is the time of the last request to resume one.
 	noneFrozenAt, resumedAt time.Time
 
+	started chan types.SandboxID
 	// busy has the sandboxes with an action in flight.
 	busy    sync.Map
 	actions sync.WaitGroup
@@ -94,7 +98,15 @@ type Monitor struct {
 
 // New returns a Monitor. It starts no goroutines.
 func New(cfg Config) *Monitor {
-	return &Monitor{cfg: cfg, pauseTried: map[types.SandboxID]time.Time{}}
+	return &Monitor{cfg: cfg, pauseTried: map[types.SandboxID]time.Time{}, started: make(chan types.SandboxID, maxStarted)}
+}
+
+// Started has the monitor measure a guest that has just started to run. It does not block.
+func (m *Monitor) Started(id types.SandboxID) {
+	select {
+	case m.started <- id:
+	default: // its growth counts from its first sample
+	}
 }
 
 // Run polls until ctx is done, and then waits for the actions in flight.
@@ -111,8 +123,27 @@ func (m *Monitor) Run(ctx context.Context) {
 			relievedAt = at
 			m.relieve(ctx, disk, memory, at)
 		}
-		if !retry.Wait(ctx, min(disk.Interval(runtime.NumCPU()), memory.Interval(runtime.NumCPU()))) {
+		if !m.wait(ctx, min(disk.Interval(runtime.NumCPU()), memory.Interval(runtime.NumCPU()))) {
 			return
+		}
+	}
+}
+
+// wait measures the guests that start until the delay has passed. It reports false if ctx is done first.
+func (m *Monitor) wait(ctx context.Context, delay time.Duration) bool {
+	timer := time.NewTimer(delay)
+	defer timer.Stop()
+	for {
+		select {
+		case <-ctx.Done():
+			return false
+		case <-timer.C:
+			return true
+		case id := <-m.started:
+			if f, guest, err := m.cfg.Sandboxes.Measure(id); err == nil {
+				m.disk.Start(pressure.Usage{ID: id, Guest: guest, Bytes: f.DiskBytes})
+				m.memory.Start(pressure.Usage{ID: id, Guest: guest, Bytes: f.MemoryBytes})
+			}
 		}
 	}
 }
@@ -128,10 +159,10 @@ func (m *Monitor) stopCauses(ctx context.Context, disk, memory pressure.Level, a
 	}
 	onDisk, inMemory := m.measure()
 	writers, allocators := onDisk.causes(&m.disk, m.cfg.Disk.Ledger, disk, at), inMemory.causes(&m.memory, m.cfg.Memory.Ledger, memory, at)
-	if len(writers)+len(allocators) == 0 {
-		return
-	}
-	disk, memory = m.levels() // if a shortage has ended during the sample, the causes include the projects that may use the reserve
+	disk, memory = m.levels()
+	m.disk.Recheck(disk)
+	m.memory.Recheck(memory)
+	// If a shortage has ended during the sample, the causes include the projects that may use the reserve.
 	if disk.Recovered() {
 		writers = nil
 	}
