@@ -50,16 +50,9 @@ func (mg *Migrator) publishReplicas(ctx context.Context, r types.Replica) error 
 	if _, pausing := wire.ParsePauseID(r.Checkpoint); box.Generation > pausing+1 {
 		r.Latest = &box
 	}
-	old, had := mg.cluster.Records.Replica(r.ID)
-	if had {
-		mergeCopies(&r, &old)
-		err = mg.cluster.Replicas.UpdateReplica(ctx, old, r)
-	} else {
-		err = mg.cluster.Replicas.CreateReplica(ctx, r)
-	}
-	if err != nil {
+	if r, err = mg.storeReplica(ctx, r); err != nil {
 		reloadErr := mg.cluster.ReloadReplica(ctx, r.ID)
-		if _, stored := mg.cluster.Records.Replica(r.ID); !stored && !errors.Is(err, errdefs.ErrNotFound) && !errors.Is(err, errdefs.ErrConflict) {
+		if _, stored := mg.cluster.Records.Replica(r.ID); !stored && !errors.Is(err, errdefs.ErrConflict) {
 			// A write that timed out can still commit. This entry makes a resume delete the record.
 			r.Holders, r.Bucket = nil, false
 			mg.cluster.Records.SetReplica(r.ID, &r)
@@ -69,6 +62,19 @@ func (mg *Migrator) publishReplicas(ctx context.Context, r types.Replica) error 
 	mg.cluster.Records.SetReplica(r.ID, &r)
 	mg.cluster.Emit(ctx, cluster.Event{Type: "replicated", NodeID: r.Home, SandboxID: r.ID, Message: "its checkpoint was replicated to " + mg.describeReplicas(&r)})
 	return nil
+}
+
+// storeReplica updates or creates a record, and returns what it has written.
+func (mg *Migrator) storeReplica(ctx context.Context, r types.Replica) (types.Replica, error) {
+	if old, had := mg.cluster.Records.Replica(r.ID); had {
+		merged := r
+		mergeCopies(&merged, &old)
+		// The store lacks a record whose creation has timed out. Memory must retain it, because that write can still commit.
+		if err := mg.cluster.Replicas.UpdateReplica(ctx, old, merged); !errors.Is(err, errdefs.ErrNotFound) {
+			return merged, err
+		}
+	}
+	return r, mg.cluster.Replicas.CreateReplica(ctx, r)
 }
 
 // mergeCopies adds the copies that a concurrent job has recorded for the same pause.
