@@ -15,19 +15,20 @@ import (
 )
 
 func TestAuditHead(t *testing.T) {
-	s := newTestStore(t)
-	if _, err := s.AuditHead(t.Context()); !errors.Is(err, errdefs.ErrNotFound) {
-		t.Errorf("new store: %v, want ErrNotFound", err)
-	}
-	for line := range int64(2) {
-		want := types.AuditHead{Line: line, Hash: "ab", Closed: true, Files: []types.AuditFile{{First: 1, Prev: "cd"}}}
-		if err := s.PutAuditHead(t.Context(), want); err != nil {
-			t.Fatal(err)
+	onBothBackends(t, func(t *testing.T, s *Store) {
+		if _, err := s.AuditHead(t.Context()); !errors.Is(err, errdefs.ErrNotFound) {
+			t.Errorf("new store: %v, want ErrNotFound", err)
 		}
-		if got, err := s.AuditHead(t.Context()); err != nil || !cmp.Equal(got, want) {
-			t.Errorf("%+v, %v; want %+v", got, err, want)
+		for line := range int64(2) {
+			want := types.AuditHead{Line: line, Hash: "ab", Closed: true, Files: []types.AuditFile{{First: 1, Prev: "cd"}}}
+			if err := s.PutAuditHead(t.Context(), want); err != nil {
+				t.Fatal(err)
+			}
+			if got, err := s.AuditHead(t.Context()); err != nil || !cmp.Equal(got, want) {
+				t.Errorf("%+v, %v; want %+v", got, err, want)
+			}
 		}
-	}
+	})
 }
 
 // electing drops the first writes, like raft during an election.

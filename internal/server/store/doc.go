@@ -8,6 +8,8 @@
 // A single server calls Open, and its member listens on no socket. Each of several servers calls OpenPeer. The raft leader among them calls
 // Peer.Lead, and gets a Store whose writes fail once its term has ended.
 //
+// Tests call OpenEphemeral, which runs the same code on package memetcd.
+//
 // A Store is safe for concurrent use. Open starts etcd, and Close waits for its goroutines. Run keeps the in-memory caches up to date. The
 // caches' mutexes guard only map operations and are never nested. Presence uses etcd leases.
 package store

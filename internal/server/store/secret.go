@@ -53,15 +53,25 @@ func openSealer(path string, create bool) (sealer, error) {
 	case err != nil:
 		return sealer{}, err
 	}
+	return newSealer(key)
+}
+
+func newSealer(key []byte) (sealer, error) {
 	block, err := aes.NewCipher(key)
 	if err != nil {
-		return sealer{}, fmt.Errorf("master key %s: %w", path, err)
+		return sealer{}, fmt.Errorf("master key: %w", err)
 	}
 	aead, err := cipher.NewGCM(block)
 	if err != nil {
-		return sealer{}, fmt.Errorf("master key %s: %w", path, err)
+		return sealer{}, fmt.Errorf("master key: %w", err)
 	}
 	return sealer{aead: aead}, nil
+}
+
+func newMasterKey() []byte {
+	key := make([]byte, masterKeyBytes)
+	_, _ = rand.Read(key) // crypto/rand never returns an error
+	return key
 }
 
 func readMasterKey(path string) ([]byte, error) {
@@ -81,8 +91,7 @@ func readMasterKey(path string) ([]byte, error) {
 
 // createMasterKey generates a key and writes it atomically.
 func createMasterKey(path string) ([]byte, error) {
-	key := make([]byte, masterKeyBytes)
-	_, _ = rand.Read(key) // crypto/rand never returns an error
+	key := newMasterKey()
 	if err := durable.Write(path, []byte(hex.EncodeToString(key)+"\n"), 0o600); err != nil {
 		return nil, fmt.Errorf("create master key: %w", err)
 	}

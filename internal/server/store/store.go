@@ -53,7 +53,8 @@ type Store struct {
 
 	dir string
 	// lock is nil in a Store that shares the etcd member of a Peer.
-	lock  *os.File
+	lock *os.File
+	// etcd is nil in an ephemeral Store.
 	etcd  *embed.Etcd
 	quota int64
 }
@@ -140,9 +141,24 @@ func isNew(dir string) bool {
 }
 
 func newStore(cfg Config, e *embed.Etcd, seal sealer) *Store {
-	b := &base{client: v3client.New(e.Server), log: cfg.Logger}
+	s := newRecords(&base{client: v3client.New(e.Server), log: cfg.Logger}, seal)
+	s.dir, s.quota, s.etcd, s.raft = cfg.Dir, cfg.QuotaBytes, e, e.Server
+	return s
+}
+
+// OpenEphemeral returns a store on an empty backend, with a master key that is not saved. It has only the records: no status, backups or raft
+// members. Package storetest uses it.
+func OpenEphemeral(client *clientv3.Client, log *slog.Logger) (*Store, error) {
+	seal, err := newSealer(newMasterKey())
+	if err != nil {
+		return nil, err
+	}
+	return newRecords(&base{client: client, log: log}, seal), nil
+}
+
+func newRecords(b *base, seal sealer) *Store {
 	return &Store{
-		base: b, dir: cfg.Dir, etcd: e, quota: cfg.QuotaBytes,
+		base:          b,
 		SecretRecords: &SecretRecords{base: b, seal: seal, secrets: newCollection[sealed](b.client, "secrets", "secret")},
 		KeyRecords: &KeyRecords{
 			base: b, keys: newCollection[Key](b.client, "keys", "key"), guards: newCollection[guard](b.client, "guards", "guard"),
@@ -151,7 +167,7 @@ func newStore(cfg Config, e *embed.Etcd, seal sealer) *Store {
 		ProjectRecords: &ProjectRecords{b},
 		UserRecords:    &UserRecords{base: b, users: newCollection[types.User](b.client, "users", "user"), mirror: newMirror[types.User]()},
 		AuditRecords:   &AuditRecords{base: b, server: soleServer},
-		ServerRecords:  &ServerRecords{base: b, raft: e.Server, servers: newCollection[types.Server](b.client, "servers", "server")},
+		ServerRecords:  &ServerRecords{base: b, servers: newCollection[types.Server](b.client, "servers", "server")},
 		LogRecords:     &LogRecords{b},
 		VolumeRecords:  &VolumeRecords{base: b, volumes: newCollection[types.Volume](b.client, "volumes", "volume"), volumeCache: newMirror[types.Volume]()},
 		NetworkRecords: &NetworkRecords{
@@ -186,11 +202,15 @@ func (s *Store) Run(ctx context.Context) error {
 		g.Go(func() error { return s.watchSize(inner) })
 	}
 	g.Go(func() error { return s.writeUses(inner) })
+	var stopped <-chan struct{}
+	if s.etcd != nil {
+		stopped = s.etcd.Server.StopNotify()
+	}
 	g.Go(func() error {
 		select {
 		case <-inner.Done():
 			return inner.Err()
-		case <-s.etcd.Server.StopNotify():
+		case <-stopped:
 			return errdefs.Unavailablef("etcd stopped unexpectedly; see its log lines for the reason")
 		}
 	})

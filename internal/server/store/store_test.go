@@ -20,6 +20,7 @@ import (
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
+	"github.com/cloister-dev/cloister/internal/server/store/memetcd"
 )
 
 // childArg makes the test binary run a store in the directory of the next argument, until it is killed.
@@ -68,6 +69,28 @@ func newTestStore(tb testing.TB) *Store {
 		}
 	})
 	return s
+}
+
+// onBothBackends makes a test part of the conformance suite: it runs on etcd, and on the in-memory backend of the server's tests.
+func onBothBackends(t *testing.T, test func(*testing.T, *Store)) {
+	t.Helper()
+	t.Run("etcd", func(t *testing.T) {
+		t.Parallel()
+		test(t, newTestStore(t))
+	})
+	t.Run("memory", func(t *testing.T) {
+		t.Parallel()
+		s, err := OpenEphemeral(memetcd.New().Client(), slog.New(slog.NewTextHandler(t.Output(), nil)))
+		if err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(func() {
+			if err := s.Close(); err != nil {
+				t.Error(err)
+			}
+		})
+		test(t, s)
+	})
 }
 
 // run runs s.Run until the test ends.
@@ -259,73 +282,76 @@ func TestSecretIsSealed(t *testing.T) {
 }
 
 func TestSecretIsGeneratedOnce(t *testing.T) {
-	s := newTestStore(t)
-	var wg sync.WaitGroup
-	got := make([][]byte, 8)
-	for i := range got {
-		wg.Go(func() {
-			var err error
-			if got[i], err = s.Secret(t.Context(), "shared", 32); err != nil {
-				t.Error(err)
-			}
-		})
-	}
-	wg.Wait()
-	for _, g := range got {
-		if !bytes.Equal(g, got[0]) {
-			t.Fatalf("two callers got %x and %x", got[0], g)
+	onBothBackends(t, func(t *testing.T, s *Store) {
+		var wg sync.WaitGroup
+		got := make([][]byte, 8)
+		for i := range got {
+			wg.Go(func() {
+				var err error
+				if got[i], err = s.Secret(t.Context(), "shared", 32); err != nil {
+					t.Error(err)
+				}
+			})
 		}
-	}
+		wg.Wait()
+		for _, g := range got {
+			if !bytes.Equal(g, got[0]) {
+				t.Fatalf("two callers got %x and %x", got[0], g)
+			}
+		}
+	})
 }
 
 func TestNewerSchemaIsRejected(t *testing.T) {
-	s := newTestStore(t)
-	ctx := t.Context()
-	if _, err := s.client.Put(ctx, s.nodes.key("future"), `{"v":2,"d":{}}`); err != nil {
-		t.Fatal(err)
-	}
-	if _, err := s.client.Put(ctx, s.nodes.key("junk"), `not json`); err != nil {
-		t.Fatal(err)
-	}
-	if _, err := s.Node(ctx, "future"); !errors.Is(err, errdefs.ErrUnsupported) {
-		t.Errorf("a newer record: %v, want ErrUnsupported", err)
-	}
-	if _, err := s.Node(ctx, "junk"); err == nil {
-		t.Error("a damaged record was read")
-	}
-	if _, err := s.Nodes(ctx); err == nil {
-		t.Error("a list with damaged records was read")
-	}
+	onBothBackends(t, func(t *testing.T, s *Store) {
+		ctx := t.Context()
+		if _, err := s.client.Put(ctx, s.nodes.key("future"), `{"v":2,"d":{}}`); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := s.client.Put(ctx, s.nodes.key("junk"), `not json`); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := s.Node(ctx, "future"); !errors.Is(err, errdefs.ErrUnsupported) {
+			t.Errorf("a newer record: %v, want ErrUnsupported", err)
+		}
+		if _, err := s.Node(ctx, "junk"); err == nil {
+			t.Error("a damaged record was read")
+		}
+		if _, err := s.Nodes(ctx); err == nil {
+			t.Error("a list with damaged records was read")
+		}
+	})
 }
 
 func TestNodes(t *testing.T) {
-	s := newTestStore(t)
-	ctx := t.Context()
-	if _, err := s.Node(ctx, "nobody"); !errors.Is(err, errdefs.ErrNotFound) {
-		t.Errorf("Node: %v, want ErrNotFound", err)
-	}
-	if err := s.PutNode(ctx, types.Node{ID: "a b"}); !errors.Is(err, errdefs.ErrInvalid) {
-		t.Errorf("PutNode with a space in the id: %v, want ErrInvalid", err)
-	}
-	for _, id := range []types.NodeID{"bbbbbb", "aaaaaa"} {
-		if err := s.PutNode(ctx, types.Node{ID: id}); err != nil {
-			t.Fatal(err)
+	onBothBackends(t, func(t *testing.T, s *Store) {
+		ctx := t.Context()
+		if _, err := s.Node(ctx, "nobody"); !errors.Is(err, errdefs.ErrNotFound) {
+			t.Errorf("Node: %v, want ErrNotFound", err)
 		}
-	}
-	cordon := func(n *types.Node) error { n.State = types.NodeCordoned; return nil }
-	if n, err := s.UpdateNode(ctx, "aaaaaa", cordon); err != nil || n.State != types.NodeCordoned {
-		t.Errorf("UpdateNode = %+v, %v", n, err)
-	}
-	want := []types.Node{{ID: "aaaaaa", State: types.NodeCordoned}, {ID: "bbbbbb"}}
-	if got, err := s.Nodes(ctx); err != nil || !cmp.Equal(got, want) {
-		t.Errorf("Nodes: %v, %s", err, cmp.Diff(want, got))
-	}
-	if err := s.DeleteNode(ctx, "aaaaaa"); err != nil {
-		t.Error(err)
-	}
-	if err := s.DeleteNode(ctx, "aaaaaa"); !errors.Is(err, errdefs.ErrNotFound) {
-		t.Errorf("DeleteNode again: %v, want ErrNotFound", err)
-	}
+		if err := s.PutNode(ctx, types.Node{ID: "a b"}); !errors.Is(err, errdefs.ErrInvalid) {
+			t.Errorf("PutNode with a space in the id: %v, want ErrInvalid", err)
+		}
+		for _, id := range []types.NodeID{"bbbbbb", "aaaaaa"} {
+			if err := s.PutNode(ctx, types.Node{ID: id}); err != nil {
+				t.Fatal(err)
+			}
+		}
+		cordon := func(n *types.Node) error { n.State = types.NodeCordoned; return nil }
+		if n, err := s.UpdateNode(ctx, "aaaaaa", cordon); err != nil || n.State != types.NodeCordoned {
+			t.Errorf("UpdateNode = %+v, %v", n, err)
+		}
+		want := []types.Node{{ID: "aaaaaa", State: types.NodeCordoned}, {ID: "bbbbbb"}}
+		if got, err := s.Nodes(ctx); err != nil || !cmp.Equal(got, want) {
+			t.Errorf("Nodes: %v, %s", err, cmp.Diff(want, got))
+		}
+		if err := s.DeleteNode(ctx, "aaaaaa"); err != nil {
+			t.Error(err)
+		}
+		if err := s.DeleteNode(ctx, "aaaaaa"); !errors.Is(err, errdefs.ErrNotFound) {
+			t.Errorf("DeleteNode again: %v, want ErrNotFound", err)
+		}
+	})
 }
 
 func TestListPages(t *testing.T) {
@@ -351,38 +377,39 @@ func TestListPages(t *testing.T) {
 }
 
 func TestWatch(t *testing.T) {
-	s := newTestStore(t)
-	ctx, cancel := context.WithCancel(t.Context())
-	if err := s.PutNode(ctx, types.Node{ID: "first"}); err != nil {
-		t.Fatal(err)
-	}
-	seen, done := make(chan string, 16), make(chan error, 1)
-	go func() {
-		done <- watch(ctx, s.nodes, Watcher[types.StoredNode]{
-			Reset:  func(rs []Record[types.StoredNode], _ int64) { seen <- fmt.Sprintf("reset %d", len(rs)) },
-			Put:    func(r Record[types.StoredNode]) { seen <- "put " + r.Name },
-			Delete: func(name string, _ int64) { seen <- "delete " + name },
-		})
-	}()
-	expect := func(want string) {
-		t.Helper()
-		if got := <-seen; got != want {
-			t.Fatalf("watch saw %q, want %q", got, want)
+	onBothBackends(t, func(t *testing.T, s *Store) {
+		ctx, cancel := context.WithCancel(t.Context())
+		if err := s.PutNode(ctx, types.Node{ID: "first"}); err != nil {
+			t.Fatal(err)
 		}
-	}
-	expect("reset 1")
-	if err := s.PutNode(ctx, types.Node{ID: "second"}); err != nil {
-		t.Fatal(err)
-	}
-	expect("put second")
-	if err := s.DeleteNode(ctx, "first"); err != nil {
-		t.Fatal(err)
-	}
-	expect("delete first")
-	cancel()
-	if err := <-done; !errors.Is(err, context.Canceled) {
-		t.Errorf("watch returned %v, want the context's error", err)
-	}
+		seen, done := make(chan string, 16), make(chan error, 1)
+		go func() {
+			done <- watch(ctx, s.nodes, Watcher[types.StoredNode]{
+				Reset:  func(rs []Record[types.StoredNode], _ int64) { seen <- fmt.Sprintf("reset %d", len(rs)) },
+				Put:    func(r Record[types.StoredNode]) { seen <- "put " + r.Name },
+				Delete: func(name string, _ int64) { seen <- "delete " + name },
+			})
+		}()
+		expect := func(want string) {
+			t.Helper()
+			if got := <-seen; got != want {
+				t.Fatalf("watch saw %q, want %q", got, want)
+			}
+		}
+		expect("reset 1")
+		if err := s.PutNode(ctx, types.Node{ID: "second"}); err != nil {
+			t.Fatal(err)
+		}
+		expect("put second")
+		if err := s.DeleteNode(ctx, "first"); err != nil {
+			t.Fatal(err)
+		}
+		expect("delete first")
+		cancel()
+		if err := <-done; !errors.Is(err, context.Canceled) {
+			t.Errorf("watch returned %v, want the context's error", err)
+		}
+	})
 }
 
 // TestFollowAfterCompaction checks that a watch from a compacted revision returns the error that triggers a new list.
@@ -422,15 +449,17 @@ func TestWatchEndsWithStore(t *testing.T) {
 
 // The secrets of projects and the injected headers of sandboxes are documents.
 func TestDocumentIsSealed(t *testing.T) {
-	s, ctx, plain := newTestStore(t), t.Context(), []byte("the value of a secret")
-	d := s.Documents("secrets")
-	if err := d.Put(ctx, "token", plain); err != nil {
-		t.Fatal(err)
-	}
-	if got, err := d.Get(ctx, "token"); err != nil || !bytes.Equal(got, plain) {
-		t.Errorf("document %q, error %v", got, err)
-	}
-	if stored, err := d.all.get(ctx, "token"); err != nil || len(stored.Value.Box) == 0 || bytes.Contains(stored.Value.Box, plain) {
-		t.Errorf("stored record %q, error %v; want it encrypted", stored.Value.Box, err)
-	}
+	onBothBackends(t, func(t *testing.T, s *Store) {
+		ctx, plain := t.Context(), []byte("the value of a secret")
+		d := s.Documents("secrets")
+		if err := d.Put(ctx, "token", plain); err != nil {
+			t.Fatal(err)
+		}
+		if got, err := d.Get(ctx, "token"); err != nil || !bytes.Equal(got, plain) {
+			t.Errorf("document %q, error %v", got, err)
+		}
+		if stored, err := d.all.get(ctx, "token"); err != nil || len(stored.Value.Box) == 0 || bytes.Contains(stored.Value.Box, plain) {
+			t.Errorf("stored record %q, error %v; want it encrypted", stored.Value.Box, err)
+		}
+	})
 }

@@ -21,70 +21,72 @@ func ada() types.User {
 }
 
 func TestUsers(t *testing.T) {
-	s := newTestStore(t)
-	ctx := t.Context()
-	if err := s.CreateUser(ctx, ada()); !errors.Is(err, errdefs.ErrNotFound) {
-		t.Errorf("create with a role in a nonexistent project: %v", err)
-	}
-	if err := s.CreateProject(ctx, types.ProjectRecord{Name: "course"}); err != nil {
-		t.Fatal(err)
-	}
-	if err := s.CreateUser(ctx, ada()); err != nil {
-		t.Fatal(err)
-	}
-	if err := s.CreateUser(ctx, ada()); !errors.Is(err, errdefs.ErrConflict) {
-		t.Errorf("duplicate user: %v", err)
-	}
-	s.mirror = newMirror[types.User]()
-	if err := s.loadUsers(ctx); err != nil {
-		t.Fatal(err)
-	}
-	got, ok := s.User("ada")
-	if diff := cmp.Diff(ada(), got); diff != "" || !ok {
-		t.Errorf("after a reload:\n%s", diff)
-	}
-	_, err := s.UpdateUser(ctx, "ada", func(u *types.User) error { u.Projects["nowhere"] = types.UserViewer; return nil })
-	if got, _ = s.User("ada"); !errors.Is(err, errdefs.ErrNotFound) || len(got.Projects) != 2 {
-		t.Errorf("add a role in a nonexistent project: %v, %+v", err, got)
-	}
-	if _, err := s.UpdateUser(ctx, "ada", func(u *types.User) error { delete(u.Projects, "course"); return nil }); err != nil {
-		t.Fatal(err)
-	}
-	if all := s.Users(); len(all) != 1 || len(all[0].Projects) != 1 {
-		t.Errorf("without a role: %+v", all)
-	}
-	if err := s.DeleteUser(ctx, "ada"); err != nil {
-		t.Fatal(err)
-	}
-	if _, ok := s.User("ada"); ok {
-		t.Error("a deleted user is still found")
-	}
-	if _, err := s.UpdateUser(ctx, "ada", func(*types.User) error { return nil }); !errors.Is(err, errdefs.ErrNotFound) {
-		t.Errorf("update a deleted user: %v", err)
-	}
+	onBothBackends(t, func(t *testing.T, s *Store) {
+		ctx := t.Context()
+		if err := s.CreateUser(ctx, ada()); !errors.Is(err, errdefs.ErrNotFound) {
+			t.Errorf("create with a role in a nonexistent project: %v", err)
+		}
+		if err := s.CreateProject(ctx, types.ProjectRecord{Name: "course"}); err != nil {
+			t.Fatal(err)
+		}
+		if err := s.CreateUser(ctx, ada()); err != nil {
+			t.Fatal(err)
+		}
+		if err := s.CreateUser(ctx, ada()); !errors.Is(err, errdefs.ErrConflict) {
+			t.Errorf("duplicate user: %v", err)
+		}
+		s.mirror = newMirror[types.User]()
+		if err := s.loadUsers(ctx); err != nil {
+			t.Fatal(err)
+		}
+		got, ok := s.User("ada")
+		if diff := cmp.Diff(ada(), got); diff != "" || !ok {
+			t.Errorf("after a reload:\n%s", diff)
+		}
+		_, err := s.UpdateUser(ctx, "ada", func(u *types.User) error { u.Projects["nowhere"] = types.UserViewer; return nil })
+		if got, _ = s.User("ada"); !errors.Is(err, errdefs.ErrNotFound) || len(got.Projects) != 2 {
+			t.Errorf("add a role in a nonexistent project: %v, %+v", err, got)
+		}
+		if _, err := s.UpdateUser(ctx, "ada", func(u *types.User) error { delete(u.Projects, "course"); return nil }); err != nil {
+			t.Fatal(err)
+		}
+		if all := s.Users(); len(all) != 1 || len(all[0].Projects) != 1 {
+			t.Errorf("without a role: %+v", all)
+		}
+		if err := s.DeleteUser(ctx, "ada"); err != nil {
+			t.Fatal(err)
+		}
+		if _, ok := s.User("ada"); ok {
+			t.Error("a deleted user is still found")
+		}
+		if _, err := s.UpdateUser(ctx, "ada", func(*types.User) error { return nil }); !errors.Is(err, errdefs.ErrNotFound) {
+			t.Errorf("update a deleted user: %v", err)
+		}
+	})
 }
 
 // TestDeleteProjectDetectsNewRole grants a role between a project's emptiness check and its deletion. The deletion must notice it.
 func TestDeleteProjectDetectsNewRole(t *testing.T) {
-	s := newTestStore(t)
-	ctx := t.Context()
-	if err := errors.Join(s.CreateProject(ctx, types.ProjectRecord{Name: "course"}), s.CreateUser(ctx, types.User{UserRef: types.UserRef{Name: "ada"}})); err != nil {
-		t.Fatal(err)
-	}
-	looks := 0
-	err := s.DeleteProject(ctx, "course", func(ctx context.Context) error {
-		if looks++; looks > 1 {
-			return errdefs.Conflictf("it has %d users", len(s.Users()[0].Projects))
+	onBothBackends(t, func(t *testing.T, s *Store) {
+		ctx := t.Context()
+		if err := errors.Join(s.CreateProject(ctx, types.ProjectRecord{Name: "course"}), s.CreateUser(ctx, types.User{UserRef: types.UserRef{Name: "ada"}})); err != nil {
+			t.Fatal(err)
 		}
-		_, err := s.UpdateUser(ctx, "ada", func(u *types.User) error {
-			u.Projects = map[types.Project]types.UserRole{"course": types.UserMember}
-			return nil
+		looks := 0
+		err := s.DeleteProject(ctx, "course", func(ctx context.Context) error {
+			if looks++; looks > 1 {
+				return errdefs.Conflictf("it has %d users", len(s.Users()[0].Projects))
+			}
+			_, err := s.UpdateUser(ctx, "ada", func(u *types.User) error {
+				u.Projects = map[types.Project]types.UserRole{"course": types.UserMember}
+				return nil
+			})
+			return err
 		})
-		return err
+		if !errors.Is(err, errdefs.ErrConflict) || looks != 2 {
+			t.Errorf("%v after %d emptiness checks; want a conflict after 2", err, looks)
+		}
 	})
-	if !errors.Is(err, errdefs.ErrConflict) || looks != 2 {
-		t.Errorf("%v after %d emptiness checks; want a conflict after 2", err, looks)
-	}
 }
 
 // TestMirrorFollowsInAnyOrder interleaves local writes with their delayed delivery by the watch. In any order, the newest wins and a
