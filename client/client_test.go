@@ -169,7 +169,12 @@ func TestErrors(t *testing.T) {
 	if !errors.As(err, &e) || !client.IsBusy(err) || e.RetryAfter != time.Second || e.RequestID == "" || !strings.Contains(e.Message, "not connected") {
 		t.Errorf("%+v", err)
 	}
-	if err := cluster.Records.RevokeKey(t.Context(), "key1"); err != nil {
+	keys, err := cluster.Records.Keys(t.Context())
+	if err != nil {
+		t.Fatal(err)
+	}
+	cluster.Key(t) // the last admin key cannot be revoked
+	if err := cluster.Records.RevokeKey(t.Context(), keys[0].ID); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := c.GetStatus(t.Context()); !client.IsUnauthorized(err) {

@@ -356,13 +356,17 @@ func keysOf(t *testing.T, what string, v any) {
 
 func TestComplete(t *testing.T) {
 	w := newWorld(t)
+	keys, err := w.cluster.Records.Keys(t.Context())
+	if err != nil {
+		t.Fatal(err)
+	}
 	for args, want := range map[string]string{
 		"sandbox show ":        w.id + "\tbase -",
 		"sandbox kill a ":      w.id + "\tbase -",
 		"sandbox cp ":          w.id + ":\tbase -",
 		"template rm ba":       "base\tready",
 		"sandbox create -t ":   "base\tready",
-		"key revoke ":          "key1\t",
+		"key revoke ":          keys[0].ID + "\t",
 		"sandbox show x ":      ":4\n",
 		"sandbox cp ./":        ":0\n",
 		"status --output ":     "json",

@@ -7,7 +7,6 @@ import (
 	"crypto/x509"
 	"encoding/json"
 	"errors"
-	"log/slog"
 	"strings"
 	"testing"
 
@@ -15,24 +14,14 @@ import (
 	clusterv1 "github.com/cloister-dev/cloister/internal/rpc/gen/cluster/v1"
 	"github.com/cloister-dev/cloister/internal/server"
 	"github.com/cloister-dev/cloister/internal/server/servertest"
-	"github.com/cloister-dev/cloister/internal/server/store"
 )
 
 // newTokenWorld returns a daemon that hosts can join.
 func newTokenWorld(t *testing.T) *world {
 	t.Helper()
-	st, err := store.Open(t.Context(), store.Config{Dir: t.TempDir(), Logger: slog.New(slog.DiscardHandler)})
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() {
-		if err := st.Close(); err != nil {
-			t.Error(err)
-		}
-	})
 	w := &world{t: t, in: strings.NewReader("")}
 	w.cluster = servertest.NewCluster(t, func(cfg *server.Config) {
-		cfg.Members, cfg.Tokens, cfg.Authority, cfg.Gate = st, st, servertest.NewAuthority(t), servertest.OpenGate{}
+		cfg.Authority, cfg.Gate = servertest.NewAuthority(t), servertest.OpenGate{}
 	})
 	url, key := w.cluster.Serve(t)
 	w.env = []string{"E2B_API_URL=" + url, "E2B_API_KEY=" + key, "CLOISTER_DATA_DIR=" + t.TempDir()}

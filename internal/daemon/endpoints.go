@@ -24,6 +24,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/proxy"
 	"github.com/cloister-dev/cloister/internal/server/api"
 	"github.com/cloister-dev/cloister/internal/server/api/authhook"
+	"github.com/cloister-dev/cloister/internal/server/iam/apikeys"
 )
 
 // apiConnections limits concurrent API connections, so that unauthenticated clients cannot exhaust the process's file descriptors.
@@ -221,7 +222,7 @@ func apiHost(domain string) func(host string) bool {
 func (s *serverRole) apiHandler(metricsPage http.Handler) http.Handler {
 	d := s.host
 	cfg := api.Config{
-		Server: s.Server, Auth: keyring{s.store}, Log: d.log, Metrics: s.metrics, Domain: d.cfg.Domain,
+		Server: s.Server, Auth: apikeys.Keyring{Store: s.store}, Log: d.log, Metrics: s.metrics, Domain: d.cfg.Domain,
 		MetricsPage: metricsPage, Ready: d.isReady, Audit: s.files.audit, TrustedProxies: d.cfg.TrustedRanges(),
 	}
 	if d.cfg.AuthCallbackURL != "" {

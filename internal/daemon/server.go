@@ -20,6 +20,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/node/vmm"
 	"github.com/cloister-dev/cloister/internal/server"
 	"github.com/cloister-dev/cloister/internal/server/cluster"
+	"github.com/cloister-dev/cloister/internal/server/iam/apikeys"
 	"github.com/cloister-dev/cloister/internal/server/iam/sso"
 	"github.com/cloister-dev/cloister/internal/server/iam/users"
 	"github.com/cloister-dev/cloister/internal/server/replication"
@@ -161,9 +162,8 @@ func (s *serverRole) config(ctx context.Context, plane *planeConfig) (server.Con
 		return server.Config{}, err
 	}
 	cfg := server.Config{
-		Templates: st, Nodes: st, Settings: st, Policies: st, Projects: st, Volumes: st, Networks: st, VMs: st, Workshops: st, Users: st,
-		Placements: st, Replicas: st, Intents: st, Pins: st, Stored: st, Secrets: st, Members: st, Tokens: st, Presences: st, Keys: keyring{st},
-		Levels: st, Agents: s.clients, NodeFiles: s.clients.files, DialGuest: s.clients.DialGuest, VMClients: s.clients.vmService,
+		Store: st, Templates: st, Nodes: st, Settings: st, Policies: st, Pins: st, Secrets: st, Presences: st.MemberRecords, Keys: apikeys.Keyring{Store: st},
+		Agents: s.clients, NodeFiles: s.clients.files, DialGuest: s.clients.DialGuest, VMClients: s.clients.vmService,
 		NetworkRange: d.cfg.Overlay(), NetworksPreallocate: d.launched != nil, NetworksUnencrypted: d.cfg.OverlayPlain, StorageClasses: classes,
 		VMSSHAddress: sshGatewayAddress(d.cfg), ImageDir: d.path("server", "images"), ConvertImage: vmm.Converter(d.path("server", "convert")), DebianImage: d.makeDebianDisk,
 		ReadImageHead: vmm.HeadReader(d.path("server", "convert")),
@@ -171,7 +171,6 @@ func (s *serverRole) config(ctx context.Context, plane *planeConfig) (server.Con
 		History: events{s.files.history, plane.writer}, Usage: usage{s.files.history, plane.writer},
 		Authority: s.cluster.ca, Gate: s.cluster, CertificateTTL: d.cfg.CertificateLife, CertificateGrace: orNone(d.cfg.CertificateGrace), DialedProxies: s.cluster.proxies,
 		Dir: d.path("server"), UploadDir: d.path("server", "uploads"), Webhooks: webhook.Dir(d.path("server", "webhooks")), Reserved: reservedDestinations(d.cfg), Outbound: outboundRules(d.cfg),
-		Documents: func(kind string) cluster.Documents { return st.Documents(kind) },
 		SSHServer: d.binaries.sshServer,
 	}
 	if format >= store.FormatDocuments {

@@ -6,26 +6,26 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/server/cluster"
 	"github.com/cloister-dev/cloister/internal/server/networks"
+	"github.com/cloister-dev/cloister/internal/server/store"
 	"github.com/cloister-dev/cloister/internal/server/vms"
 	"github.com/cloister-dev/cloister/internal/server/volumes"
 	"github.com/cloister-dev/cloister/internal/server/workshop"
 )
 
-// limitRecords wraps the stores so that every way to create an object is subject to its project's limit. Templates, snapshots and keys
-// have further rules, and are limited in their own packages.
-func (cfg *Config) limitRecords(cl *cluster.Cluster) {
-	if cfg.Volumes != nil {
-		cfg.Volumes = limitedVolumes{cfg.Volumes, cl}
+// limitedRecords wrap the store so that every way to create an object is subject to its project's limit. They are nil on a node. Templates,
+// snapshots and keys have further rules, and are limited in their own packages.
+type limitedRecords struct {
+	volumes   volumes.Records
+	networks  networks.Records
+	vms       vms.Records
+	workshops workshop.Records
+}
+
+func limitRecords(st *store.Store, cl *cluster.Cluster) limitedRecords {
+	if st == nil {
+		return limitedRecords{}
 	}
-	if cfg.Networks != nil {
-		cfg.Networks = limitedNetworks{cfg.Networks, cl}
-	}
-	if cfg.VMs != nil {
-		cfg.VMs = limitedVMs{cfg.VMs, cl}
-	}
-	if cfg.Workshops != nil {
-		cfg.Workshops = limitedWorkshops{cfg.Workshops, cl}
-	}
+	return limitedRecords{limitedVolumes{st, cl}, limitedNetworks{st, cl}, limitedVMs{st, cl}, limitedWorkshops{st, cl}}
 }
 
 // counter returns a function that counts the objects of a project.

@@ -38,7 +38,7 @@ func readSecrets(ctx context.Context, cfg *Config) (secretSet, error) {
 		{"transfer-grants", "the transfer grant secret", &out.grants},
 		{"bucket-copies", "the bucket encryption secret", &out.copies},
 	} {
-		if s.to == &out.factors && cfg.Users == nil || s.to == &out.volumes && cfg.Volumes == nil || s.to == &out.vms && cfg.VMs == nil {
+		if cfg.Store == nil && (s.to == &out.factors || s.to == &out.volumes || s.to == &out.vms) {
 			continue
 		}
 		var err error

@@ -38,6 +38,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/server/scheduler"
 	"github.com/cloister-dev/cloister/internal/server/secrets"
 	"github.com/cloister-dev/cloister/internal/server/servers"
+	"github.com/cloister-dev/cloister/internal/server/store"
 	"github.com/cloister-dev/cloister/internal/server/templates"
 	"github.com/cloister-dev/cloister/internal/server/utilization"
 	"github.com/cloister-dev/cloister/internal/server/vms"
@@ -55,19 +56,20 @@ type clusterSecrets interface {
 
 // Config configures a Server. Limits, Policy and About are optional, as are the fields whose comments say so.
 type Config struct {
-	Agents    cluster.Agents
+	Agents cluster.Agents
+	// Store is nil on a node, which then has no projects, users, volumes, networks, VMs, workshops or secrets, and moves no sandboxes.
+	Store *store.Store
+	// A node has its own implementation of these records. On a server, they are in Store. Pins has the results of idempotent requests.
 	Templates templates.TemplateRecords
 	Nodes     nodes.NodeRecords
 	Settings  nodes.SettingsRecords
 	Policies  nodes.PolicyRecords
-	Levels    nodes.LevelRecords // may be nil
-	// Projects stores the projects. If it is nil, as on a node, none can be created.
-	Projects projects.Records
+	Pins      sandboxes.Pins
+	Secrets   clusterSecrets
+	Keys      apikeys.Records
+
 	Reserved projects.Reserved // optional
-	// Volumes stores the volumes. If it is nil, as on a node, none can be created.
-	Volumes volumes.Records
-	// Networks stores the sandbox networks, whose addresses come from NetworkRange. If it is nil, as on a node, none can be created.
-	Networks     networks.Records
+	// NetworkRange has the addresses of the sandbox networks.
 	NetworkRange netip.Prefix
 	// NetworksPreallocate assigns address ranges to nodes before the first network exists.
 	NetworksPreallocate bool
@@ -81,15 +83,11 @@ type Config struct {
 	DialGuest guestio.Dial
 	// SSHServer reads the SSH server that runs in sandboxes. If it is nil, they have no SSH.
 	SSHServer guestio.ReadBinary
-	// VMs stores the VMs. If it is nil, as on a node, none can be created. Machines sends VM commands to nodes. ImageDir has the disk
-	// images.
-	VMs       vms.Records
+	// VMClients sends VM commands to nodes. ImageDir has the disk images.
 	VMClients vms.ServiceClient
 	ImageDir  string
 	// VMSSHAddress is the HOST:PORT of the SSH gateway for VMs, or empty if it is disabled.
 	VMSSHAddress string
-	// Workshops stores the workshops. If it is nil, as on a node, none can be created.
-	Workshops workshop.Records
 	// ConvertImage converts disk images from other formats. It may be nil.
 	ConvertImage vmimages.Convert
 	// ReadImageHead reads the partition tables of qcow2 images. It may be nil.
@@ -100,37 +98,22 @@ type Config struct {
 	DebianImage vmimages.Debian
 	// Usage stores project usage. If it is nil, as on a node, usage is not recorded.
 	Usage projects.UsageRecords
-	// Users stores the users. If it is nil, as on a node, there are none.
-	Users users.Records
 	// Provider is the SSO identity provider, or nil. Grants maps its groups to roles.
 	Provider users.Provider
 	Grants   []types.Grant
-	// Placements, Replicas and Intents store per-sandbox decisions, and are nil if Limits.OneNode is set. Pins stores the results of
-	// idempotent requests.
-	Placements cluster.Placements
-	Replicas   cluster.Replicas
-	Intents    cluster.Intents
-	Pins       sandboxes.Pins
-	// Stored tracks the checkpoints in the bucket. It is required if Limits.Bucket is set.
-	Stored  cluster.Stored
-	Secrets clusterSecrets
-	History cluster.History
-	Log     *slog.Logger
-	Limits  cluster.Limits
-	Policy  scheduler.Policy
-	About   cluster.About
-	Keys    apikeys.Records
-	// Members, Tokens, Authority and Gate must all be set for hosts to join. CertificateLife is the lifetime of a member certificate: 24 h
-	// by default.
-	Members        membership.Records
-	Tokens         membership.TokenRecords
+	History  cluster.History
+	Log      *slog.Logger
+	Limits   cluster.Limits
+	Policy   scheduler.Policy
+	About    cluster.About
+	// Authority and Gate must both be set for hosts to join. CertificateTTL is the lifetime of a member certificate: 24 h by default.
 	Authority      membership.Authority
 	Gate           membership.Gate
 	CertificateTTL time.Duration
 	// CertificateGrace is how long after its certificate expires a member can reconnect without a new token: 7 days by default.
 	CertificateGrace time.Duration
 	// Presences stores which nodes and proxies are online. If it is nil, only those that report to this process count.
-	Presences liveness.Records
+	Presences *store.MemberRecords
 	// DialedProxies are the addresses of the proxies that this server dials, as passed to ProxyReached. No sandbox counts as idle until each of
 	// them has reported.
 	DialedProxies []string
@@ -146,8 +129,6 @@ type Config struct {
 	// than cluster administrators.
 	Webhooks webhook.Records
 	Outbound safedial.Rules
-	// Documents returns the store for one kind of encrypted document. If it is nil, as on a node, there are no secrets and no header injection.
-	Documents func(kind string) cluster.Documents
 	// Replicated means that the store has or had several servers. It then also has the lost sandboxes.
 	Replicated bool
 	// Lookup resolves the names of egress proxies. The default is the host's resolver.
@@ -210,71 +191,66 @@ func New(ctx context.Context, cfg Config) (*Server, error) {
 	s := &Server{Webhooks: webhook.New(webhook.Config{Records: cfg.Webhooks, History: cfg.History, Outbound: cfg.Outbound, Log: cfg.Log}), Watch: watch.New()}
 	s.Cluster, err = cluster.New(ctx, cluster.Config{
 		Agents: cfg.Agents, History: s.Watch.Watch(s.Webhooks.Watch(cfg.History)), Log: cfg.Log, Limits: cfg.Limits.WithDefaults(), About: cfg.About, Policy: cfg.Policy, Random: cfg.Random,
-		Placements: cfg.Placements, Replicas: cfg.Replicas, Intents: cfg.Intents, Stored: cfg.Stored, Lost: cfg.lostSandboxes(), Points: cfg.documents("recovery-points"), Nodes: known, Settings: wanted, CopySecret: keys.copies,
+		Store: cfg.Store, Replicated: cfg.Replicated, Nodes: known, Settings: wanted, CopySecret: keys.copies,
 		GrantSecret: keys.grants,
 	})
 	if err != nil {
 		return nil, err
 	}
-	cfg.limitRecords(s.Cluster)
+	records := limitRecords(cfg.Store, s.Cluster)
 	s.Cluster.Index.Watch(func(e *cluster.Entry) { s.Watch.Sandbox(&e.Sandbox) })
 	s.setUpTemplates(&cfg, keys.uploads)
-	s.Volumes = volumes.New(s.Cluster, volumes.Config{Records: cfg.Volumes, Classes: cfg.StorageClasses, Secret: keys.volumes, HTTPClient: cfg.NodeFiles})
-	if s.Networks, err = networks.New(ctx, s.Cluster, networks.Config{Records: cfg.Networks, Range: cfg.NetworkRange, Eager: cfg.NetworksPreallocate, Plain: cfg.NetworksUnencrypted}); err != nil {
+	s.Volumes = volumes.New(s.Cluster, volumes.Config{Records: records.volumes, Classes: cfg.StorageClasses, Secret: keys.volumes, HTTPClient: cfg.NodeFiles})
+	if s.Networks, err = networks.New(ctx, s.Cluster, networks.Config{Records: records.networks, Range: cfg.NetworkRange, Eager: cfg.NetworksPreallocate, Plain: cfg.NetworksUnencrypted}); err != nil {
 		return nil, err
 	}
-	s.setUpVMs(&cfg, keys.vms)
+	s.setUpVMs(&cfg, records, keys.vms)
 	s.Liveness = liveness.New(s.Cluster, cfg.Presences)
 	s.Membership = membership.New(s.Cluster, s.Templates, s.Liveness, membership.Config{
-		Members: cfg.Members, Tokens: cfg.Tokens, Authority: cfg.Authority, Gate: cfg.Gate,
+		Store: cfg.Store, Authority: cfg.Authority, Gate: cfg.Gate,
 		CertificateTTL: cfg.CertificateTTL, CertificateGrace: cfg.CertificateGrace,
 	})
 	s.APIKeys = apikeys.New(s.Cluster, cfg.Keys, s.Membership)
-	s.Users = users.New(s.Cluster, s.APIKeys, users.Config{Records: cfg.Users, Secret: keys.factors, Provider: cfg.Provider, Grants: cfg.Grants})
-	s.Projects = projects.New(s.Cluster, s.Templates, s.Volumes, s.APIKeys, projects.Config{Users: s.Users, Networks: s.Networks, VMs: s.VMs, Images: s.VMImages, Workshops: cfg.Workshops, Records: cfg.Projects, Defaults: cfg.documents("project-defaults"), Usage: cfg.Usage, Reserved: cfg.Reserved})
-	if err := errors.Join(s.Templates.Load(ctx), s.Projects.Load(ctx), s.Webhooks.Load(ctx, s.Projects.Check), s.loadInjection(ctx, &cfg)); err != nil {
+	s.Users = users.New(s.Cluster, s.APIKeys, users.Config{Records: cfg.Store, Secret: keys.factors, Provider: cfg.Provider, Grants: cfg.Grants})
+	s.Projects = projects.New(s.Cluster, s.Templates, s.Volumes, s.APIKeys, projects.Config{Users: s.Users, Networks: s.Networks, VMs: s.VMs, Images: s.VMImages, Records: cfg.Store, Usage: cfg.Usage, Reserved: cfg.Reserved})
+	if err := errors.Join(s.Templates.Load(ctx), s.Templates.LoadRecipes(ctx, cfg.Store), s.Projects.Load(ctx), s.Webhooks.Load(ctx, s.Projects.Check), s.loadInjection(ctx, &cfg)); err != nil {
 		return nil, err
 	}
-	s.Routing = routing.New(s.Cluster, s.Liveness, s.Membership, routing.Config{Secret: keys.agents, ClientSecret: keys.clients, DialedProxies: cfg.DialedProxies, Holders: holders.New(s.APIKeys, s.Users), Rotations: cfg.documents("token-secrets"), OnListeners: s.Projects.Services.RegisterProxy})
+	s.Routing = routing.New(s.Cluster, s.Liveness, s.Membership, routing.Config{Secret: keys.agents, ClientSecret: keys.clients, DialedProxies: cfg.DialedProxies, Holders: holders.New(s.APIKeys, s.Users), OnListeners: s.Projects.Services.RegisterProxy})
 	s.Liveness.Follow(s.Routing.Usage, s.Membership.NameOf)
 	s.Sandboxes = sandboxes.New(sandboxes.Config{Cluster: s.Cluster, Templates: s.Templates, Images: s.Images, Volumes: s.Volumes, Networks: s.Networks, Routing: s.Routing, Injection: s.Injection, Pins: cfg.Pins})
 	s.GuestIO = guestio.New(s.Sandboxes, s.Routing, cfg.DialGuest, cfg.SSHServer)
-	s.Workshops = workshop.New(s.Cluster, workshop.Config{Records: cfg.Workshops, Templates: s.Templates, Control: s.Sandboxes, VMs: s.VMs, Guests: s.GuestIO, Files: s.VMImages})
+	s.Workshops = workshop.New(s.Cluster, workshop.Config{Records: records.workshops, Templates: s.Templates, Control: s.Sandboxes, VMs: s.VMs, Guests: s.GuestIO, Files: s.VMImages})
 	s.Utilization = utilization.New(s.Cluster.Nodes.List)
 	s.Migration = migration.New(s.Cluster, s.Templates, s.Sandboxes, s.Volumes)
 	s.Nodes, err = nodes.New(ctx, nodes.Config{
 		Cluster: s.Cluster, Templates: s.Templates, Liveness: s.Liveness, Membership: s.Membership, Routing: s.Routing, Sandboxes: s.Sandboxes, Migration: s.Migration, Volumes: s.Volumes, Networks: s.Networks, VMs: s.VMs,
 		Records: cfg.Nodes, Settings: cfg.Settings, Policies: cfg.Policies, EgressCA: s.Injection.CACertificate,
-		Levels: cfg.Levels, Services: s.Projects.Services,
+		Store: cfg.Store, Services: s.Projects.Services,
 	})
 	if err != nil {
 		return nil, err
 	}
 	s.connectCallbacks()
-	return s, errors.Join(s.Routing.Load(ctx), s.loadCeilings(ctx, &cfg), s.loadRestore(ctx, &cfg), s.loadRetention(ctx, &cfg))
+	s.Ceilings = ceiling.New(ctx, ceiling.Config{Cluster: s.Cluster, Sandboxes: s.Sandboxes, VMs: s.VMs})
+	return s, errors.Join(s.Routing.Load(ctx, cfg.Store), s.loadRestore(ctx, &cfg), s.loadRetention(ctx, &cfg))
 }
 
 func (s *Server) setUpTemplates(cfg *Config, uploadSecret []byte) {
 	s.Templates = templates.New(s.Cluster, cfg.Templates, cfg.UploadDir, uploadSecret)
-	s.Templates.Recipes, s.Templates.Fetch = cfg.documents("build-recipes"), cfg.FetchUpload
+	s.Templates.Fetch = cfg.FetchUpload
 	s.Images = imagecache.New(s.Cluster, s.Templates)
 }
 
-func (s *Server) setUpVMs(cfg *Config, keySecret []byte) {
-	s.VMImages = vmimages.New(s.Cluster, vmimages.Config{Records: cfg.VMs, Workshops: cfg.Workshops, Uploads: s.Templates, Dir: cfg.ImageDir, Outbound: cfg.Outbound, Convert: cfg.ConvertImage, ReadHead: cfg.ReadImageHead, Replicate: cfg.ReplicateImage, Debian: cfg.DebianImage})
-	s.VMs = vms.New(s.Cluster, s.VMImages, vms.Config{Records: cfg.VMs, Service: cfg.VMClients, Networks: s.Networks, HTTPClient: cfg.NodeFiles, KeySecret: keySecret, SSHAddress: cfg.VMSSHAddress})
-}
-
-func (s *Server) loadCeilings(ctx context.Context, cfg *Config) (err error) {
-	s.Ceilings, err = ceiling.New(ctx, ceiling.Config{Cluster: s.Cluster, Records: cfg.documents("egress-ceilings"), Sandboxes: s.Sandboxes, VMs: s.VMs})
-	return err
+func (s *Server) setUpVMs(cfg *Config, records limitedRecords, keySecret []byte) {
+	s.VMImages = vmimages.New(s.Cluster, vmimages.Config{Records: records.vms, Workshops: records.workshops, Uploads: s.Templates, Dir: cfg.ImageDir, Outbound: cfg.Outbound, Convert: cfg.ConvertImage, ReadHead: cfg.ReadImageHead, Replicate: cfg.ReplicateImage, Debian: cfg.DebianImage})
+	s.VMs = vms.New(s.Cluster, s.VMImages, vms.Config{Records: records.vms, Service: cfg.VMClients, Networks: s.Networks, HTTPClient: cfg.NodeFiles, KeySecret: keySecret, SSHAddress: cfg.VMSSHAddress})
 }
 
 // loadRetention must follow loadRestore.
 func (s *Server) loadRetention(ctx context.Context, cfg *Config) (err error) {
 	s.Retention, err = retention.New(ctx, retention.Config{
-		Cluster: s.Cluster, Templates: s.Templates, Sandboxes: s.Sandboxes, Workshops: cfg.Workshops,
-		Records: cfg.documents("template-uses"), OwnPeriods: cfg.documents("sandbox-retention"),
+		Cluster: s.Cluster, Templates: s.Templates, Sandboxes: s.Sandboxes, Store: cfg.Store,
 	})
 	s.Templates.OnUse = s.Retention.Use
 	return err
@@ -283,7 +259,7 @@ func (s *Server) loadRetention(ctx context.Context, cfg *Config) (err error) {
 // loadInjection reads the secrets of projects and the injections of sandboxes.
 func (s *Server) loadInjection(ctx context.Context, cfg *Config) (err error) {
 	s.Secrets, err = secrets.New(ctx, secrets.Config{
-		Records: cfg.documents("secrets"), Limit: s.Cluster.Limits.MaxOf(cluster.KindSecrets), CheckProject: s.Projects.Check,
+		Store: cfg.Store, Limit: s.Cluster.Limits.MaxOf(cluster.KindSecrets), CheckProject: s.Projects.Check,
 		Changed: func(ctx context.Context, p types.Project, name string) { s.Injection.SecretChanged(ctx, p, name) },
 	})
 	if err != nil {
@@ -294,29 +270,15 @@ func (s *Server) loadInjection(ctx context.Context, cfg *Config) (err error) {
 		cfg.Lookup = net.DefaultResolver.LookupNetIP
 	}
 	s.Injection, err = injection.New(ctx, s.Cluster, injection.Config{
-		Bindings: cfg.documents("injections"), Keys: cfg.documents("egress-keys"), Secrets: s.Secrets, Outbound: cfg.Outbound, Lookup: cfg.Lookup,
+		Store: cfg.Store, Secrets: s.Secrets, Outbound: cfg.Outbound, Lookup: cfg.Lookup,
 	})
 	return err
-}
-
-func (cfg *Config) documents(kind string) cluster.Documents {
-	if cfg.Documents == nil {
-		return nil
-	}
-	return cfg.Documents(kind)
-}
-
-func (cfg *Config) lostSandboxes() cluster.Documents {
-	if !cfg.Replicated {
-		return nil
-	}
-	return cfg.documents("lost-sandboxes")
 }
 
 // loadRestore checks for a pending restore. Otherwise it reads which nodes were online, which a backup does not record.
 func (s *Server) loadRestore(ctx context.Context, cfg *Config) (err error) {
 	s.Restore, err = restore.New(ctx, restore.Config{
-		Dir: cfg.Dir, Documents: cfg.documents("restore"), Cluster: s.Cluster, Templates: s.Templates,
+		Dir: cfg.Dir, Store: cfg.Store, Cluster: s.Cluster, Templates: s.Templates,
 		Sandboxes: s.Sandboxes, Migration: s.Migration, Volumes: s.Volumes, VMs: s.VMs, Networks: s.Networks, Projects: s.Projects,
 		Workshops: s.Workshops, Images: s.VMImages, Ceilings: s.Ceilings, Secrets: s.Secrets,
 	})

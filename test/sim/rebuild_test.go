@@ -106,7 +106,7 @@ func (r *restartable) start(tb testing.TB) (reported, stop func()) {
 	tb.Helper()
 	r.Restart(tb, func(cfg *server.Config) {
 		servertest.DefaultLimits(cfg)
-		cfg.Nodes, cfg.Presences, cfg.History = r.store, r.store, diskHistory{cfg.History, r.events}
+		cfg.Nodes, cfg.Presences, cfg.History = r.store, r.store.MemberRecords, diskHistory{cfg.History, r.events}
 	})
 	ctx, cancel := context.WithCancel(tb.Context())
 	var running, reporting sync.WaitGroup

@@ -155,7 +155,7 @@ func TestScheduleReportsAndRetriesFailures(t *testing.T) {
 			t.Errorf("after the failures: files %q, status %+v", got, s.Status())
 		}
 		var events []string
-		for _, e := range must(s.cluster.Records.Query(t.Context(), cluster.EventQuery{Limit: 100}))(t) {
+		for _, e := range must(s.cluster.History.Query(t.Context(), cluster.EventQuery{Limit: 100}))(t) {
 			if strings.HasPrefix(e.Type, "backup_") {
 				events = append(events, e.Type)
 			}

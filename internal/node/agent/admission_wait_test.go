@@ -50,7 +50,9 @@ func TestWaitingCreatesAllPass(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			withCluster(t, 2, 5, func(c *realCluster) {
 				c.Server.Cluster.Quotas.Set("", quota)
-				c.Server.Cluster.Defaults.Set("", types.SandboxDefaults{CreateWait: "10m"})
+				if err := c.Server.Cluster.Defaults.Set(c.t.Context(), "", types.SandboxDefaults{CreateWait: "10m"}); err != nil {
+					c.t.Fatal(err)
+				}
 				var running atomic.Int64 // the quota briefly counts both a new sandbox and its reservation
 				c.burst(100, 100, 0, func(i int) error {
 					req := smallRequest()
@@ -77,7 +79,9 @@ func TestWaitingCreatesAllPass(t *testing.T) {
 func TestWaitingCreatesOutlastTheCreateDeadline(t *testing.T) {
 	withCluster(t, 0, 0, func(c *realCluster) {
 		c.addNode(320, func(m *testHost) { m.cfg.MaxStarting = 1 })
-		c.Server.Cluster.Defaults.Set("", types.SandboxDefaults{CreateWait: "10m"})
+		if err := c.Server.Cluster.Defaults.Set(c.t.Context(), "", types.SandboxDefaults{CreateWait: "10m"}); err != nil {
+			c.t.Fatal(err)
+		}
 		c.burst(320, 320, 0, c.create)
 	})
 }
@@ -147,7 +151,9 @@ func TestWaitEnds(t *testing.T) {
 
 func TestCreatesThatDoNotWait(t *testing.T) {
 	withCluster(t, 1, 1, func(c *realCluster) {
-		c.Server.Cluster.Defaults.Set("", types.SandboxDefaults{CreateWait: "10m"})
+		if err := c.Server.Cluster.Defaults.Set(c.t.Context(), "", types.SandboxDefaults{CreateWait: "10m"}); err != nil {
+			c.t.Fatal(err)
+		}
 		c.Server.Cluster.Quotas.Set("", types.Quota{DiskBytes: 3 * small().DiskBytes})
 		repeated, tooLarge, overQuota := smallRequest(), smallRequest(), smallRequest()
 		repeated.IdempotencyKey, repeated.Caller = "key", "me"
@@ -190,7 +196,9 @@ func TestWaitForOtherNodesBlocksNobody(t *testing.T) {
 
 func TestWaitContinuesAfterTheNodeRefuses(t *testing.T) {
 	withCluster(t, 0, 0, func(c *realCluster) {
-		c.Server.Cluster.Defaults.Set("", types.SandboxDefaults{CreateWait: "1m"})
+		if err := c.Server.Cluster.Defaults.Set(c.t.Context(), "", types.SandboxDefaults{CreateWait: "1m"}); err != nil {
+			c.t.Fatal(err)
+		}
 		c.addNode(3, func(m *testHost) {
 			l := m.withLevels()
 			l.memory.Store(500)

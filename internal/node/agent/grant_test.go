@@ -40,7 +40,11 @@ func TestUnencryptedCheckpointCannotReplaceASealedOne(t *testing.T) {
 }
 
 func TestPeerNeedsAGrantOnceTheUpgradeIsFinished(t *testing.T) {
-	withCluster(t, 3, 4, func(c *realCluster) {
+	withCluster(t, 0, 4, func(c *realCluster) {
+		c.Server.Cluster.SetFinished(0)
+		for range 3 {
+			c.addNode(4, func(*testHost) {})
+		}
 		box := servertest.MustPause(c.t, c.Cluster, c.fill(1)[0])
 		others := slices.DeleteFunc(slices.Clone(c.nodes), func(n *node) bool { return n.NodeID() == box.NodeID })
 		source := &agentv1.Peer{NodeId: string(box.NodeID)}

@@ -115,7 +115,7 @@ func TestInvalidKeysReportTheReason(t *testing.T) {
 	handler := audited(t, c)
 	root := &caller{handler: asRoot(handler)}
 	c.KeyIn(t, "course", types.KeyViewer)
-	_, expired, err := c.Records.CreateKey(t.Context(), apikeys.KeyRequest{Name: "old", Role: types.KeyViewer, Project: "course", ExpiresAt: time.Date(2026, 3, 2, 9, 0, 0, 0, time.UTC)})
+	_, expired, err := c.Keys().CreateKey(t.Context(), apikeys.KeyRequest{Name: "old", Role: types.KeyViewer, Project: "course", ExpiresAt: time.Date(2026, 3, 2, 9, 0, 0, 0, time.UTC)})
 	if err != nil {
 		t.Fatal(err)
 	}

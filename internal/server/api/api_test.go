@@ -229,7 +229,8 @@ func TestAuthentication(t *testing.T) {
 		}
 	})
 	t.Run("revoked", func(t *testing.T) {
-		if err := cluster.Records.RevokeKey(t.Context(), "key1"); err != nil {
+		cluster.Key(t) // the last admin key cannot be revoked
+		if err := cluster.Records.RevokeKey(t.Context(), cluster.KeyID(t, good)); err != nil {
 			t.Fatal(err)
 		}
 		c.key = good
@@ -283,7 +284,7 @@ func TestInternalErrorsAndPanics(t *testing.T) {
 	var log bytes.Buffer
 	registry := prometheus.NewRegistry()
 	handler := api.New(api.Config{
-		Server: cluster.Server, Auth: cluster.Records, Log: slog.New(slog.NewJSONHandler(&log, nil)), Metrics: registry,
+		Server: cluster.Server, Auth: cluster.Keys(), Log: slog.New(slog.NewJSONHandler(&log, nil)), Metrics: registry,
 	})
 	c := &caller{handler: handler, key: cluster.Key(t)}
 	cluster.Node.Fail(connect.NewError(connect.CodeInternal, errors.New("secret detail")))
@@ -295,7 +296,7 @@ func TestInternalErrorsAndPanics(t *testing.T) {
 		t.Errorf("log %s", &log)
 	}
 	log.Reset()
-	broken := &caller{handler: api.New(api.Config{Server: &server.Server{}, Auth: cluster.Records, Log: slog.New(slog.NewJSONHandler(&log, nil))}), key: c.key}
+	broken := &caller{handler: api.New(api.Config{Server: &server.Server{}, Auth: cluster.Keys(), Log: slog.New(slog.NewJSONHandler(&log, nil))}), key: c.key}
 	if w = broken.do("GET", "/v1/status", ""); w.Code != 500 || decode[failure](t, w).Code != 500 {
 		t.Errorf("%d %s", w.Code, w.Body)
 	}

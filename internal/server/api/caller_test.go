@@ -74,7 +74,7 @@ func TestLogRecordsDenials(t *testing.T) {
 	c := servertest.NewCluster(t, nil)
 	var log bytes.Buffer
 	handler := api.New(api.Config{
-		Server: c.Server, Auth: c.Records, Log: slog.New(slog.NewJSONHandler(&log, nil)), Metrics: prometheus.NewRegistry(),
+		Server: c.Server, Auth: c.Keys(), Log: slog.New(slog.NewJSONHandler(&log, nil)), Metrics: prometheus.NewRegistry(),
 	})
 	for _, tt := range []struct {
 		key, method, path, body string

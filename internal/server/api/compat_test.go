@@ -49,7 +49,7 @@ func TestMaster(t *testing.T) {
 	want("POST", "/slaves", `{"name":"two; reboot"}`, http.StatusBadRequest, "two; reboot")
 	want("POST", "/slaves", `{"name":"two","hostname":"two.test","port":8080,"api_key":"k"}`, http.StatusCreated,
 		`"join_command":"cloister join `, "--node-name two", "does not connect to hostname or port", "does not store api_key", "GET /slaves lists it after")
-	want("GET", "/vms/none", "", http.StatusNotImplemented) // this cluster has no VM store
+	want("GET", "/vms/none", "", http.StatusNotFound, "does not exist")
 	want("DELETE", "/slaves/aaaaaa", "", http.StatusNoContent)
 	r := httptest.NewRequest(http.MethodGet, "/slaves", nil)
 	w := httptest.NewRecorder()

@@ -28,7 +28,7 @@ func (s *fakeAuthHook) Authorize(_ context.Context, q authhook.Request) error {
 // TestAuthorizationHook checks that the hook is called before writes, unless the role already denies them.
 func TestAuthorizationHook(t *testing.T) {
 	c, own := servertest.NewCluster(t, nil), &fakeAuthHook{}
-	handler := api.New(api.Config{Server: c.Server, Auth: c.Records, Log: slog.New(slog.DiscardHandler), Callback: own})
+	handler := api.New(api.Config{Server: c.Server, Auth: c.Keys(), Log: slog.New(slog.DiscardHandler), Callback: own})
 	key := &caller{handler: handler, key: c.KeyIn(t, "course", types.KeySandboxes)}
 	if w := key.do("POST", "/v2/sandboxes", `{"templateID":"base"}`); w.Code != http.StatusCreated {
 		t.Errorf("%d %s", w.Code, w.Body)

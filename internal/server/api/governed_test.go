@@ -31,7 +31,7 @@ func keyWithQuotas(b *testing.B, c *servertest.Cluster) string {
 	if _, err := c.Users.SetQuota(b.Context(), "ada", users.QuotaChange(quota)); err != nil {
 		b.Fatal(err)
 	}
-	_, secret, err := c.Records.CreateKey(b.Context(), apikeys.KeyRequest{Name: "ada's", Role: types.KeySandboxes, Project: "course", User: u.UserRef})
+	_, secret, err := c.Keys().CreateKey(b.Context(), apikeys.KeyRequest{Name: "ada's", Role: types.KeySandboxes, Project: "course", User: u.UserRef})
 	if err != nil {
 		b.Fatal(err)
 	}

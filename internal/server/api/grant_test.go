@@ -7,7 +7,6 @@ import (
 
 	"github.com/cloister-dev/cloister/client"
 	"github.com/cloister-dev/cloister/internal/core/types"
-	"github.com/cloister-dev/cloister/internal/server"
 	"github.com/cloister-dev/cloister/internal/server/iam/users"
 	"github.com/cloister-dev/cloister/internal/server/servertest"
 )
@@ -121,7 +120,7 @@ func TestKeysWithGrants(t *testing.T) {
 }
 
 func TestGrantShowsOnlyItsOwnTokens(t *testing.T) {
-	c := servertest.NewCluster(t, func(cfg *server.Config) { cfg.VMs = newOneVM() })
+	c := servertest.NewCluster(t, withVM)
 	admin := &caller{handler: c.Handler(), key: c.Key(t)}
 	admin.ok(t, "POST", "/v1/volumes", `{"name":"data"}`)
 	paths := map[string]string{"sandboxes": "/v1/sandboxes/" + admin.create(t, `{"templateID":"base"}`), "volumes": "/v1/volumes/data", "vms": "/v1/vms/web"}

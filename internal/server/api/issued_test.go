@@ -6,7 +6,6 @@ import (
 	"net/http/httptest"
 	"slices"
 	"strings"
-	"sync"
 	"testing"
 	"time"
 
@@ -16,44 +15,13 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/server"
 	"github.com/cloister-dev/cloister/internal/server/servertest"
-	"github.com/cloister-dev/cloister/internal/server/vms"
 )
 
-// oneVM stores a single VM, "web" in the project "default".
-type oneVM struct {
-	vms.Records
-
-	mu sync.Mutex
-	vm types.VM
-}
-
-func newOneVM() *oneVM {
-	return &oneVM{vm: types.VM{ID: types.NewVMID(), Name: "web", Node: "aaaaaa"}}
-}
-
-func (*oneVM) DiskImages() []types.DiskImage { return nil }
-
-func (o *oneVM) VMs() []types.VM {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	return []types.VM{o.vm}
-}
-
-func (o *oneVM) VMNamed(p types.Project, name string) (types.VM, bool) {
-	v := o.VMs()[0]
-	return v, p == v.Project && name == v.Name
-}
-
-func (o *oneVM) VMOf(id types.VMID) (types.VM, bool) {
-	v := o.VMs()[0]
-	return v, id == v.ID
-}
-
-func (o *oneVM) UpdateVM(_ context.Context, _ types.VM, change func(*types.VM) error) (types.VM, error) {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	err := change(&o.vm)
-	return o.vm, err
+// withVM stores the VM "web" in the project "default".
+func withVM(cfg *server.Config) {
+	if err := cfg.Store.CreateVM(context.Background(), types.VM{ID: types.NewVMID(), Name: "web", Node: "aaaaaa"}); err != nil {
+		panic(err)
+	}
 }
 
 // ok sends a request that must succeed.
@@ -122,7 +90,7 @@ func issueSecrets(t *testing.T, as, admin *caller, name string) func(valid bool)
 }
 
 func TestDescendantsIncludeAllAccess(t *testing.T) {
-	c := servertest.NewCluster(t, func(cfg *server.Config) { cfg.VMs = newOneVM() })
+	c := servertest.NewCluster(t, withVM)
 	admin := &caller{handler: c.Handler(), key: c.Key(t)}
 	admin.ok(t, "POST", "/v1/users", `{"name":"invited","role":"admin"}`)
 	admin.ok(t, "POST", "/v1/users", `{"name":"reset","role":"admin"}`)
@@ -172,7 +140,7 @@ func TestDescendantsIncludeAllAccess(t *testing.T) {
 }
 
 func TestRemovedUserLosesIssuedSecrets(t *testing.T) {
-	c := servertest.NewCluster(t, func(cfg *server.Config) { cfg.VMs = newOneVM() })
+	c := servertest.NewCluster(t, withVM)
 	admin := &caller{handler: c.Handler(), key: c.Key(t)}
 	createUserWithPassword(t, admin, client.CreateUserRequest{Name: "ada", Role: "admin"})
 	ada := admin.login(t, "ada")

@@ -18,7 +18,7 @@ import (
 // TestProjectMetrics follows the series of a project from its creation to its deletion.
 func TestProjectMetrics(t *testing.T) {
 	c, reg := servertest.NewCluster(t, nil), prometheus.NewPedanticRegistry()
-	handler := api.New(api.Config{Server: c.Server, Auth: c.Records, Log: slog.New(slog.DiscardHandler), Metrics: reg, MetricsPage: telemetry.MetricsHandler(reg)})
+	handler := api.New(api.Config{Server: c.Server, Auth: c.Keys(), Log: slog.New(slog.DiscardHandler), Metrics: reg, MetricsPage: telemetry.MetricsHandler(reg)})
 	admin := &caller{handler: handler, key: c.Key(t)}
 	check := func(series map[string]bool) {
 		t.Helper()

@@ -22,7 +22,7 @@ type projectResources struct{ box, template, snapshot, build, hash, key, hook, v
 
 // missingResources has well-formed names of resources that do not exist.
 var missingResources = projectResources{
-	box: missingSandboxID, template: "0000000000templateid", snapshot: "nothing:default", build: "00000000-0000-4000-8000-000000000000", hash: "00ff", key: "key0000", hook: "hook0000000000000000",
+	box: missingSandboxID, template: "0000000000templateid", snapshot: "nothing:default", build: "00000000-0000-4000-8000-000000000000", hash: "00ff", key: "key0000000000000000", hook: "hook0000000000000000",
 	volume: "nowhere", network: "nonet",
 }
 
@@ -127,7 +127,7 @@ func (h projectResources) requestFor(pattern string) (method, target, body strin
 // normalize removes resource names and per-request values from a response.
 func (h projectResources) normalize(answer string) string {
 	answer = strings.NewReplacer(h.box, "BOX", h.template, "TEMPLATE", h.snapshot, "SNAPSHOT", strings.TrimSuffix(h.snapshot, ":default"), "SNAPSHOT", h.build, "BUILD", `"`+h.hash+`"`, "HASH", h.key, "KEY", h.hook, "HOOK", `"`+h.volume+`"`, "VOLUME", `\"`+h.volume+`\"`, "VOLUME", `"`+h.network+`"`, "NETWORK", `\"`+h.network+`\"`, "NETWORK").Replace(answer)
-	return regexp.MustCompile(`hook[a-z0-9]{16}|whsec_[^"]+|"maskedValueSuffix":"\w+"|(expires|signature|project|key)=\w+|/uploads/\w+|[0-9a-f]{8}-[0-9a-f-]{27}|vol_[a-z0-9]{20}|[".][0-9a-f]{64}"|i[a-z0-9]{19}|"[a-z0-9]{20}"|key\d+|e2b_[^"]+|"(one|other)"|\d{4}-\d\d-\d\dT[0-9:.]+Z`).ReplaceAllString(answer, "*")
+	return regexp.MustCompile(`hook[a-z0-9]{16}|whsec_[^"]+|"maskedValueSuffix":"\w+"|(expires|signature|project|key)=\w+|/uploads/\w+|[0-9a-f]{8}-[0-9a-f-]{27}|vol_[a-z0-9]{20}|[".][0-9a-f]{64}"|i[a-z0-9]{19}|"[a-z0-9]{20}"|key[0-9a-f]{16}|"maskedValuePrefix":"\w+"|e2b_[^"]+|"(one|other)"|\d{4}-\d\d-\d\dT[0-9:.]+Z`).ReplaceAllString(answer, "*")
 }
 
 // TestProjectsDoNotSeeEachOther calls every route for another project's resources and for nonexistent ones, and expects the same responses.
@@ -173,6 +173,7 @@ func TestProjectsDoNotSeeEachOther(t *testing.T) {
 func (c *caller) all(t *testing.T) map[string]string {
 	t.Helper()
 	out := make(map[string]string)
+	lastUse := regexp.MustCompile(`"(lastUsed|last_used_at)":"[^"]+"`) // these requests change that of their key
 	for _, r := range api.RoutePermissions() {
 		method, target, _ := strings.Cut(r.Pattern, " ")
 		if method != http.MethodGet || strings.Contains(target, "{") || r.Cluster || r.Needs == rbac.Public || r.Needs == rbac.Self || target == "/v1/watch" { // an endless stream
@@ -184,7 +185,7 @@ func (c *caller) all(t *testing.T) map[string]string {
 		default:
 			t.Fatalf("%s: %d %s", target, w.Code, w.Body)
 		}
-		out[target] = w.Body.String() + w.Header().Get("X-Total-Running") + w.Header().Get("X-Total-Count") + w.Header().Get("X-Next-Token")
+		out[target] = lastUse.ReplaceAllString(w.Body.String(), "") + w.Header().Get("X-Total-Running") + w.Header().Get("X-Total-Count") + w.Header().Get("X-Next-Token")
 	}
 	return out
 }

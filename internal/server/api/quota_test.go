@@ -65,7 +65,7 @@ func TestProjectUsage(t *testing.T) {
 	course := &caller{handler: handler, key: c.KeyIn(t, "course", types.KeyViewer)}
 	admin := &caller{handler: handler, key: c.Key(t)}
 	at := time.Now().UTC().Truncate(types.UsageDay).Add(-2 * types.UsageDay)
-	err := c.Records.AddUsage(t.Context(), types.UsageBatch{Usage: []types.Usage{
+	err := c.History.AddUsage(t.Context(), types.UsageBatch{Usage: []types.Usage{
 		{Project: "course", Since: at, Sandboxes: 7200, CPU: 3600, Memory: 3600 << 30, Disk: 7200 << 30, Worked: 1800, Made: 3, Most: 2},
 		{Since: at, Sandboxes: 3600, Worked: 900},
 	}})

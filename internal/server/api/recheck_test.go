@@ -83,7 +83,7 @@ func (c *caller) open(r *http.Request) func() bool {
 }
 
 func withSilentVM(cfg *server.Config) {
-	cfg.VMs = newOneVM()
+	withVM(cfg)
 	cfg.NodeFiles = func(types.NodeID) (*http.Client, error) { return &http.Client{Transport: silentNode{}}, nil }
 }
 

@@ -57,7 +57,7 @@ func audited(tb testing.TB, c *servertest.Cluster, trusted ...netip.Prefix) http
 	done := make(chan struct{})
 	go func() { defer close(done); _ = record.Run(ctx) }()
 	tb.Cleanup(func() { cancel(); <-done })
-	return api.New(api.Config{Server: c.Server, Auth: c.Records, Log: log, Metrics: prometheus.NewRegistry(), Audit: record, TrustedProxies: trusted})
+	return api.New(api.Config{Server: c.Server, Auth: c.Keys(), Log: log, Metrics: prometheus.NewRegistry(), Audit: record, TrustedProxies: trusted})
 }
 
 // asRoot sends requests as if over the local socket.

@@ -385,13 +385,13 @@ func TestRoutes(t *testing.T) {
 		{"POST", "/v1/schedule/explain", `{"metadata":{"cloister.dev/node-selector":"zone=us"}}`, 200, `"accepted":false,"reason":"does not match the selector zone=us"`},
 		{"POST", "/v1/schedule/explain", `{"metadata":{"cloister.dev/node-selector":"zone in eu"}}`, 400, "cloister.dev/node-selector"},
 		{"POST", "/v1/schedule/explain", `{"template":"nope"}`, 404, ""},
-		{"GET", "/v1/keys", "", 200, `"id":"key1"`},
+		{"GET", "/v1/keys", "", 200, `"id":"OWN"`},
 		{"POST", "/v1/keys", `{"name":"ci"}`, 201, `"role":"admin"`},
 		{"POST", "/v1/keys", `{"name":"ci","role":"viewer"}`, 201, `"key":"e2b_`},
 		{"POST", "/v1/keys", `{"name":"ci","role":"root"}`, 400, "expected sandboxes, viewer or admin"},
 		{"POST", "/v1/keys", `{}`, 400, "key name"},
-		{"DELETE", "/v1/keys/key2", "", 204, ""},
-		{"DELETE", "/v1/keys/key2", "", 404, ""},
+		{"DELETE", "/v1/keys/OTHER", "", 204, ""},
+		{"DELETE", "/v1/keys/OTHER", "", 404, ""},
 		{"GET", "/v1/events?limit=5", "", 200, `"type":"key_revoked"`},
 		{"GET", "/v1/events?sandbox=A!", "", 400, "sandbox id"},
 		{"GET", "/v1/events?since=2020-01-01T00:00:00Z&after=1&type=node_registered", "", 200, "[]"},
@@ -402,13 +402,14 @@ func TestRoutes(t *testing.T) {
 		{"GET", "/sandboxes/ID", "", 404, "is gone"},
 		{"POST", "/v2/sandboxes/ID/connect", "", 404, "is gone"},
 	}
-	_, c := newCaller(t)
+	cluster, c := newCaller(t)
 	id := c.create(t, `{"templateID":"base"}`)
+	own, other := cluster.KeyID(t, c.key), cluster.KeyID(t, cluster.Key(t))
 	for _, tt := range tests {
-		target := strings.NewReplacer("sandboxID", "sandboxID", "ID", id, "BUILD", servertest.BaseBuild).Replace(tt.target)
+		target := strings.NewReplacer("sandboxID", "sandboxID", "ID", id, "BUILD", servertest.BaseBuild, "OTHER", other).Replace(tt.target)
 		t.Run(tt.method+" "+tt.target+" "+tt.body, func(t *testing.T) {
 			w := c.do(tt.method, target, tt.body)
-			want := strings.ReplaceAll(tt.want, `"ID`, `"`+id)
+			want := strings.NewReplacer(`"ID`, `"`+id, `"OWN"`, `"`+own+`"`).Replace(tt.want)
 			if w.Code != tt.status || !strings.Contains(w.Body.String(), want) {
 				t.Fatalf("%d %s\nwant %d with %s", w.Code, w.Body, tt.status, want)
 			}

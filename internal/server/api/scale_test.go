@@ -1,7 +1,6 @@
 package api_test
 
 import (
-	"context"
 	"fmt"
 	"log/slog"
 	"net/http"
@@ -14,34 +13,17 @@ import (
 
 	"github.com/cloister-dev/cloister/internal/core/auth"
 	"github.com/cloister-dev/cloister/internal/core/types"
-	"github.com/cloister-dev/cloister/internal/server"
 	"github.com/cloister-dev/cloister/internal/server/api"
-	"github.com/cloister-dev/cloister/internal/server/iam/apikeys"
 	"github.com/cloister-dev/cloister/internal/server/servertest"
 	"github.com/cloister-dev/cloister/internal/server/store"
 )
 
-// storedKeys finds keys in a real store.
-type storedKeys struct{ *store.Store }
-
-func (s storedKeys) Authenticate(_ context.Context, secret string) (apikeys.Key, error) {
-	k, err := s.KeyByHash(auth.Hash(secret))
-	return apikeys.Key{ID: k.ID, Name: k.Name, Project: k.Project, Role: k.Role, Permissions: k.Permissions, User: k.User}, err
-}
-
-// populated returns a server on a real store with the given numbers of projects and users, and a key for each user. Each user is a member
+// populated returns a server with the given numbers of projects and users, and a key for each user. Each user is a member
 // of one project, and consecutive users are in different ones.
-func populated(b *testing.B, projects, users int) (*servertest.Cluster, storedKeys, []string) {
+func populated(b *testing.B, projects, users int) (*servertest.Cluster, []string) {
 	b.Helper()
-	st, err := store.Open(b.Context(), store.Config{Dir: b.TempDir(), Logger: slog.New(slog.DiscardHandler)})
-	if err != nil {
-		b.Fatal(err)
-	}
-	b.Cleanup(func() {
-		if err := st.Close(); err != nil {
-			b.Error(err)
-		}
-	})
+	c := servertest.NewCluster(b, nil)
+	st := c.Records
 	name := func(i int) types.Project { return types.Project("project" + strconv.Itoa(i)) }
 	var g errgroup.Group
 	g.SetLimit(64)
@@ -71,7 +53,9 @@ func populated(b *testing.B, projects, users int) (*servertest.Cluster, storedKe
 	if err := g.Wait(); err != nil {
 		b.Fatal(err)
 	}
-	return servertest.NewCluster(b, func(cfg *server.Config) { cfg.Users, cfg.Projects = st, st }), storedKeys{st}, secrets
+	c.Restart(b, nil)
+	c.Join(b, c.Node)
+	return c, secrets
 }
 
 // BenchmarkManyUsers creates and lists sandboxes on a server with one user, and on one with 10,000 in 1,000 projects that each have a sandbox, in turn. The
@@ -79,8 +63,8 @@ func populated(b *testing.B, projects, users int) (*servertest.Cluster, storedKe
 func BenchmarkManyUsers(b *testing.B) {
 	var servers [2]*caller
 	for i, size := range [2][2]int{{1, 1}, {1000, 10_000}} {
-		c, keys, secrets := populated(b, size[0], size[1])
-		servers[i] = &caller{handler: api.New(api.Config{Server: c.Server, Auth: keys, Log: slog.New(slog.DiscardHandler)})}
+		c, secrets := populated(b, size[0], size[1])
+		servers[i] = &caller{handler: api.New(api.Config{Server: c.Server, Auth: c.Keys(), Log: slog.New(slog.DiscardHandler)})}
 		for _, servers[i].key = range secrets[:size[0]] {
 			if w := servers[i].do("POST", "/v1/sandboxes", `{"template":"base"}`); w.Code != http.StatusCreated {
 				b.Fatalf("%d %s", w.Code, w.Body)
@@ -117,8 +101,8 @@ func BenchmarkManyUsers(b *testing.B) {
 
 // BenchmarkPermissionOfMany is BenchmarkPermission on a server with 10,000 users in 1,000 projects.
 func BenchmarkPermissionOfMany(b *testing.B) {
-	c, keys, secrets := populated(b, 1000, 10_000)
-	check := api.Check(c.Server, keys, secrets[0], "POST /v2/sandboxes")
+	c, secrets := populated(b, 1000, 10_000)
+	check := api.Check(c.Server, c.Keys(), secrets[0], "POST /v2/sandboxes")
 	for b.Loop() {
 		if err := check(); err != nil {
 			b.Fatal(err)

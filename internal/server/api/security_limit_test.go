@@ -1,7 +1,6 @@
 package api_test
 
 import (
-	"log/slog"
 	"net/http"
 	"strconv"
 	"strings"
@@ -13,7 +12,6 @@ import (
 	"github.com/cloister-dev/cloister/internal/server"
 	"github.com/cloister-dev/cloister/internal/server/api/httpio"
 	"github.com/cloister-dev/cloister/internal/server/servertest"
-	"github.com/cloister-dev/cloister/internal/server/store"
 )
 
 // limitTest shows that repeated requests to a route reach a limit.
@@ -150,23 +148,15 @@ func participantsAreLimited(t *testing.T, receiver, pattern string) {
 	rejects("at most 256 bytes", text(t, client.InviteParticipantsRequest{People: []client.RosterEntry{{Mail: strings.Repeat("x", 257)}}}))(t, receiver, pattern)
 }
 
-// tagsAreLimited uses the real store, which enforces the limit.
 func tagsAreLimited(t *testing.T, _, pattern string) {
 	t.Helper()
-	st, err := store.Open(t.Context(), store.Config{Dir: t.TempDir(), Logger: slog.New(slog.DiscardHandler)})
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer func() { _ = st.Close() }()
-	c := servertest.NewCluster(t, func(cfg *server.Config) { cfg.Templates = st })
-	base, err := c.Records.Template(t.Context(), "base")
-	if err != nil {
-		t.Fatal(err)
-	}
-	for i := range 2046 {
-		base.Tags[strconv.Itoa(i)] = base.Tags[types.DefaultTag]
-	}
-	if err := st.CreateTemplate(t.Context(), base); err != nil {
+	c := servertest.NewCluster(t, nil)
+	if _, err := c.Templates.Records.UpdateTemplate(t.Context(), servertest.BaseID, func(base *types.Template) error {
+		for i := range 2046 {
+			base.Tags[strconv.Itoa(i)] = base.Tags[types.DefaultTag]
+		}
+		return nil
+	}); err != nil {
 		t.Fatal(err)
 	}
 	x := &tenant{caller: &caller{handler: c.Handler(), key: c.Key(t)}, ids: map[string]string{"templates": "base"}, words: map[string]string{"TEMPLATE": "base"}}
@@ -221,9 +211,12 @@ func TestRequestBodiesAreLimited(t *testing.T) {
 
 func TestTemplateRecordsOfAProjectAreLimited(t *testing.T) {
 	c := servertest.NewCluster(t, nil)
-	large := types.Template{ID: "large", Project: "course", Builds: []types.Build{{State: types.BuildReady, StartCommand: strings.Repeat("x", 65*mib)}}}
-	if err := c.Records.CreateTemplate(t.Context(), large); err != nil {
-		t.Fatal(err)
+	c.AddProjects(t, "course")
+	builds := []types.Build{{State: types.BuildReady, StartCommand: strings.Repeat("x", 900<<10)}}
+	for range 74 { // 65 MiB
+		if err := c.Records.CreateTemplate(t.Context(), types.Template{ID: types.NewTemplateID(), Project: "course", Builds: builds}); err != nil {
+			t.Fatal(err)
+		}
 	}
 	c.Restart(t, nil)
 	for p, want := range map[types.Project]int{"course": http.StatusTooManyRequests, "other": http.StatusAccepted} {

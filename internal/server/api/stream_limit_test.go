@@ -33,7 +33,7 @@ func TestOpenStreamsAreLimited(t *testing.T) {
 			t.Errorf("three keys of a project opened %d, %d and %d streams, and one of another project %d", a, b, c, other)
 		}
 		owner := key("web")
-		for _, id := range []string{"key2", "key3"} { // a project at its limit can still revoke keys
+		for _, id := range []string{c.KeyID(t, first.key), c.KeyID(t, second.key)} { // a project at its limit can still revoke keys
 			owner.ok(t, "DELETE", "/v1/keys/"+id, "")
 		}
 		<-time.After(5 * time.Second)

@@ -87,7 +87,9 @@ func TestOldNodeGetsNoBuildOnlyVariables(t *testing.T) {
 	cluster.Join(t, cluster.Node)
 	const body = `{"fromImage":"a","steps":[{"type":"ENV","args":["GH_TOKEN","made-up"]}]}`
 	for retain, want := range map[string]int{"": http.StatusAccepted, types.BuildEnvNonSecret: http.StatusServiceUnavailable} {
-		cluster.Cluster.Defaults.Set("", types.SandboxDefaults{BuildEnv: retain})
+		if err := cluster.Cluster.Defaults.Set(t.Context(), "", types.SandboxDefaults{BuildEnv: retain}); err != nil {
+			t.Fatal(err)
+		}
 		c.expect(t, want, "POST", "/v2"+c.announceBuild(t, "app").path(), body)
 		c.startBuild(t, "plain", fromImageA)
 	}

@@ -10,9 +10,7 @@ import (
 
 	"github.com/cloister-dev/cloister/client"
 	"github.com/cloister-dev/cloister/internal/core/types"
-	"github.com/cloister-dev/cloister/internal/server"
 	"github.com/cloister-dev/cloister/internal/server/servertest"
-	"github.com/cloister-dev/cloister/internal/server/vms"
 )
 
 // TestTenantCannotClaimTemplateNames publishes templates of one project and resolves them in the others.
@@ -57,15 +55,6 @@ func TestTenantCannotClaimTemplateNames(t *testing.T) {
 	}
 }
 
-// noVMs is a store without VMs and images.
-type noVMs struct{ vms.Records }
-
-func (noVMs) VMs() []types.VM               { return nil }
-func (noVMs) DiskImages() []types.DiskImage { return nil }
-func (noVMs) DiskImageNamed(types.Project, string) (types.DiskImage, bool) {
-	return types.DiskImage{}, false
-}
-
 // TestImageURLOnLoopbackNeedsAdmin checks that only administrators make the server fetch from closed networks.
 func TestImageURLOnLoopbackNeedsAdmin(t *testing.T) {
 	var requests atomic.Int32
@@ -74,7 +63,7 @@ func TestImageURLOnLoopbackNeedsAdmin(t *testing.T) {
 		w.WriteHeader(http.StatusTeapot)
 	}))
 	defer source.Close()
-	c := servertest.NewCluster(t, func(cfg *server.Config) { cfg.ImageDir, cfg.VMs = t.TempDir(), noVMs{} })
+	c := servertest.NewCluster(t, nil)
 	for _, tt := range []struct {
 		name, key, reason string
 		requests          int32

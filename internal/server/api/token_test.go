@@ -1,7 +1,6 @@
 package api_test
 
 import (
-	"log/slog"
 	"strings"
 	"testing"
 
@@ -15,19 +14,11 @@ import (
 // joinable returns a cluster that hosts can join.
 func joinable(t *testing.T) (*servertest.Cluster, *store.Store, *auth.RotatingCA) {
 	t.Helper()
-	st, err := store.Open(t.Context(), store.Config{Dir: t.TempDir(), Logger: slog.New(slog.DiscardHandler)})
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() {
-		if err := st.Close(); err != nil {
-			t.Error(err)
-		}
-	})
 	authority := servertest.NewAuthority(t)
-	return servertest.NewCluster(t, func(cfg *server.Config) {
-		cfg.Members, cfg.Tokens, cfg.Authority, cfg.Gate = st, st, authority, servertest.OpenGate{}
-	}), st, authority
+	c := servertest.NewCluster(t, func(cfg *server.Config) {
+		cfg.Authority, cfg.Gate = authority, servertest.OpenGate{}
+	})
+	return c, c.Records.Store, authority
 }
 
 func TestTokenRoutes(t *testing.T) {

@@ -25,7 +25,7 @@ func keyOf(t *testing.T, c *servertest.Cluster, user string, p types.Project, ro
 	if !ok {
 		t.Fatalf("no user %s", user)
 	}
-	_, secret, err := c.Records.CreateKey(t.Context(), apikeys.KeyRequest{Name: user + "'s", Role: role, Project: p, User: u.UserRef})
+	_, secret, err := c.Keys().CreateKey(t.Context(), apikeys.KeyRequest{Name: user + "'s", Role: role, Project: p, User: u.UserRef})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -267,11 +267,11 @@ func BenchmarkPermission(b *testing.B) {
 	if err := c.Records.CreateUser(b.Context(), u); err != nil {
 		b.Fatal(err)
 	}
-	_, secret, err := c.Records.CreateKey(b.Context(), apikeys.KeyRequest{Role: types.KeySandboxes, User: u.UserRef})
+	_, secret, err := c.Keys().CreateKey(b.Context(), apikeys.KeyRequest{Role: types.KeySandboxes, User: u.UserRef})
 	if err != nil {
 		b.Fatal(err)
 	}
-	check := api.Check(c.Server, c.Records, secret, "POST /v2/sandboxes")
+	check := api.Check(c.Server, c.Keys(), secret, "POST /v2/sandboxes")
 	for b.Loop() {
 		if err := check(); err != nil {
 			b.Fatal(err)

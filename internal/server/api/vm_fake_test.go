@@ -21,87 +21,6 @@ import (
 	"github.com/cloister-dev/cloister/internal/server/servertest"
 )
 
-// vmRecords stores VMs and images in memory.
-type vmRecords struct {
-	mu     sync.Mutex
-	vms    map[types.VMID]types.VM
-	images map[string]types.DiskImage
-}
-
-func (r *vmRecords) VMs() []types.VM {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return slices.SortedFunc(maps.Values(r.vms), func(a, b types.VM) int { return strings.Compare(a.Name, b.Name) })
-}
-
-func (r *vmRecords) VMNamed(p types.Project, name string) (types.VM, bool) {
-	for _, v := range r.VMs() {
-		if v.Project == p && v.Name == name {
-			return v, true
-		}
-	}
-	return types.VM{}, false
-}
-
-func (r *vmRecords) VMOf(id types.VMID) (types.VM, bool) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	v, ok := r.vms[id]
-	return v, ok
-}
-
-func (r *vmRecords) CreateVM(_ context.Context, v types.VM) error {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.vms[v.ID] = v
-	return nil
-}
-
-func (r *vmRecords) UpdateVM(_ context.Context, v types.VM, change func(*types.VM) error) (types.VM, error) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	v = r.vms[v.ID]
-	err := change(&v)
-	if err == nil {
-		r.vms[v.ID] = v
-	}
-	return v, err
-}
-
-func (r *vmRecords) DeleteVM(_ context.Context, v types.VM) error {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	delete(r.vms, v.ID)
-	return nil
-}
-
-func (r *vmRecords) DiskImages() []types.DiskImage {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return slices.SortedFunc(maps.Values(r.images), func(a, b types.DiskImage) int { return strings.Compare(a.Name, b.Name) })
-}
-
-func (r *vmRecords) DiskImageNamed(p types.Project, name string) (types.DiskImage, bool) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	im, ok := r.images[p.NameKey(name)]
-	return im, ok
-}
-
-func (r *vmRecords) CreateDiskImage(_ context.Context, im types.DiskImage) error {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.images[im.Project.NameKey(im.Name)] = im
-	return nil
-}
-
-func (r *vmRecords) DeleteDiskImage(_ context.Context, im types.DiskImage) error {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	delete(r.images, im.Project.NameKey(im.Name))
-	return nil
-}
-
 // vmNode responds like a node with VMs, and runs nothing.
 type vmNode struct {
 	vmv1connect.UnimplementedMachineServiceHandler
@@ -186,10 +105,9 @@ type vmCluster struct {
 
 func newVMCluster(t *testing.T, change func(*server.Config)) *vmCluster {
 	t.Helper()
-	records := &vmRecords{vms: make(map[types.VMID]types.VM), images: make(map[string]types.DiskImage)}
 	node, dir := &vmNode{machines: make(map[string]*vmv1.Machine)}, t.TempDir()
 	c := &vmCluster{configure: func(cfg *server.Config) {
-		cfg.VMs, cfg.ImageDir = records, dir
+		cfg.ImageDir = dir
 		cfg.VMClients = func(types.NodeID) (vmv1connect.MachineServiceClient, bool) { return node, true }
 		cfg.NodeFiles = func(types.NodeID) (*http.Client, error) { return &http.Client{Transport: node}, nil }
 		if change != nil {

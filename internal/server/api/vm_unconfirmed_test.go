@@ -1,7 +1,6 @@
 package api_test
 
 import (
-	"context"
 	"errors"
 	"testing"
 	"testing/synctest"
@@ -9,27 +8,11 @@ import (
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
-	"github.com/cloister-dev/cloister/internal/server"
 	"github.com/cloister-dev/cloister/internal/server/servertest"
+	"github.com/cloister-dev/cloister/internal/server/store/storetest"
 	"github.com/cloister-dev/cloister/internal/server/vms"
 	"github.com/cloister-dev/cloister/internal/server/vms/vmimages"
 )
-
-// stalledVMRecords reports a timeout for VM updates and for the image "late", but commits them.
-type stalledVMRecords struct{ vms.Records }
-
-func (r stalledVMRecords) UpdateVM(ctx context.Context, v types.VM, change func(*types.VM) error) (types.VM, error) {
-	_, err := r.Records.UpdateVM(ctx, v, change)
-	return v, errors.Join(err, servertest.ErrStoreTimeout)
-}
-
-func (r stalledVMRecords) CreateDiskImage(ctx context.Context, im types.DiskImage) error {
-	if im.Name != "late" {
-		return r.Records.CreateDiskImage(ctx, im)
-	}
-	time.AfterFunc(time.Second, func() { _ = r.Records.CreateDiskImage(ctx, im) })
-	return servertest.ErrStoreTimeout
-}
 
 // runningVM returns the request for a VM that starts from the image "disk".
 func runningVM(name string) *vms.Request {
@@ -38,9 +21,16 @@ func runningVM(name string) *vms.Request {
 
 func TestUnconfirmedWriteKeepsDisks(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newVMCluster(t, func(cfg *server.Config) { cfg.VMs = stalledVMRecords{cfg.VMs} })
+		c := newVMCluster(t, nil)
 		admin := &caller{handler: c.Handler(), key: c.Key(t)}
 		admin.addImage(t, "disk")
+		c.Records.Intercept("vms/", func(commit func()) error {
+			_, updated := c.Records.VMNamed("", "a")
+			if commit(); updated {
+				return storetest.ErrTimeout
+			}
+			return nil
+		})
 		if _, err := c.VMs.Create(t.Context(), runningVM("a")); !errors.Is(err, errdefs.ErrUnavailable) {
 			t.Errorf("got %v, want the store's error", err)
 		}
@@ -48,6 +38,10 @@ func TestUnconfirmedWriteKeepsDisks(t *testing.T) {
 		if v, err := c.VMs.Get(t.Context(), "a"); err != nil || v.Status.State != types.VMRunning {
 			t.Errorf("the VM whose record was committed: %+v, %v", v.Status, err)
 		}
+		c.Records.Intercept("", func(commit func()) error {
+			time.AfterFunc(time.Second, commit)
+			return storetest.ErrTimeout
+		})
 		admin.ok(t, "PUT", "/v1/files/late?complete=true", string(make([]byte, 1024)))
 		if _, err := c.VMImages.Create(t.Context(), vmimages.Request{Name: "late", File: "late"}); !errors.Is(err, errdefs.ErrUnavailable) {
 			t.Errorf("got %v, want the store's error", err)

@@ -63,7 +63,7 @@ func TestVolumeTokenIsRevokedWithItsHolder(t *testing.T) {
 			t.Errorf("a cluster administrator's new token: status %d", got)
 		}
 		other := decode[client.Volume](t, owner.ok(t, "POST", "/v1/volumes", `{"name":"other"}`)).ID
-		if a, b := admin.writeVolume(other, fresh), admin.writeVolume(id, strings.Replace(fresh, "key1", "local", 1)); a != http.StatusForbidden || b != http.StatusForbidden {
+		if a, b := admin.writeVolume(other, fresh), admin.writeVolume(id, strings.Replace(fresh, c.KeyID(t, admin.key), "local", 1)); a != http.StatusForbidden || b != http.StatusForbidden {
 			t.Errorf("status %d for another volume, %d for an altered token", a, b)
 		}
 	})

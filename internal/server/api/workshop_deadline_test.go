@@ -84,7 +84,14 @@ func TestRequestsWhileWorkshopIsDeleted(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			c := servertest.NewCluster(t, nil)
 			host, _ := joinedWorkshop(t, c, "python", time.Now().Add(time.Hour))
-			c.Records.BeforeWorkshopDeletion(func() { during(t, c, host) })
+			c.Records.Intercept("workshops/", func(commit func()) error {
+				if !c.Records.Workshops()[0].Deadline.After(time.Now()) {
+					c.Records.Heal()
+					during(t, c, host)
+				}
+				commit()
+				return nil
+			})
 			if w := host.do("DELETE", "/v1/workshops/python", ""); w.Code != http.StatusNoContent {
 				t.Errorf("delete: %d %s; want 204", w.Code, w.Body)
 			}

@@ -55,7 +55,7 @@ func (a *fileAgents) dialer(t *testing.T) func(context.Context, types.NodeID, ty
 
 func TestHandOutReachesLaterParticipants(t *testing.T) {
 	agents, dir := &fileAgents{}, t.TempDir()
-	configure := func(cfg *server.Config) { cfg.ImageDir, cfg.VMs, cfg.DialGuest = dir, noVMs{}, agents.dialer(t) }
+	configure := func(cfg *server.Config) { cfg.ImageDir, cfg.DialGuest = dir, agents.dialer(t) }
 	c := servertest.NewCluster(t, configure)
 	host, made := newWorkshop(t, c, client.CreateWorkshopRequest{Name: "python", People: []client.RosterEntry{{Name: "Ada"}, {Name: "Bob"}}, Deadline: time.Now().Add(time.Hour)})
 	for _, file := range [][2]string{{"denied", "x"}, {"./task", "draft"}, {"data", ""}, {"~/task", "final"}, {"work", "typo"}, {"work/key", "42"}} {

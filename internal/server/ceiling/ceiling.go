@@ -6,7 +6,6 @@ package ceiling
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -29,18 +28,15 @@ const (
 
 // Config has the dependencies of a Manager.
 type Config struct {
-	Cluster *cluster.Cluster
-	// Records is nil on a node.
-	Records   cluster.Documents
+	Cluster   *cluster.Cluster
 	Sandboxes *sandboxes.Manager
 	VMs       *vms.Manager
 }
 
 // Manager changes and enforces ceilings.
 type Manager struct {
-	cfg     Config
-	wake    chan struct{}
-	writeMu sync.Mutex
+	cfg  Config
+	wake chan struct{}
 	// confirmed has the projects whose ceiling was set since this server started.
 	confirmed sync.Map
 
@@ -49,23 +45,14 @@ type Manager struct {
 	pending map[types.SandboxID]bool
 }
 
-// New loads the stored ceilings into the cluster.
-func New(ctx context.Context, cfg Config) (*Manager, error) {
+// New returns a Manager that will apply the stored ceilings.
+func New(ctx context.Context, cfg Config) *Manager {
 	m := &Manager{cfg: cfg, wake: make(chan struct{}, 1), pending: make(map[types.SandboxID]bool)}
-	if cfg.Records == nil {
-		return m, nil
+	if !cfg.Cluster.Ceilings.IsPersistent() {
+		return m
 	}
-	all, err := cfg.Records.List(ctx)
-	if err != nil {
-		return nil, fmt.Errorf("read outbound ceilings: %w", err)
-	}
-	for name, content := range all {
-		p, c := types.ParseProject(name), &types.EgressCeiling{}
-		if err := json.Unmarshal(content, c); err != nil {
-			return nil, fmt.Errorf("decode the outbound ceiling of project %s: %w", p, err)
-		}
-		cfg.Cluster.Ceilings.Set(p, c)
-		for _, id := range m.guestsOf(ctx, p) {
+	for name := range cfg.Cluster.Ceilings.All() {
+		for _, id := range m.guestsOf(ctx, types.ParseProject(name)) {
 			m.queue(id, false)
 		}
 	}
@@ -74,13 +61,13 @@ func New(ctx context.Context, cfg Config) (*Manager, error) {
 			m.queue(box.ID, false) // it may have been paused, offline or starting when the ceiling changed
 		}
 	})
-	return m, nil
+	return m
 }
 
 // Set replaces a project's ceiling, and narrows the rules of its running sandboxes and its VMs. nil removes the ceiling, and widens no rules.
 // Errors: ErrInvalid; ErrUnavailable if the ceiling is stored, but Run has to retry a guest.
 func (m *Manager) Set(ctx context.Context, p types.Project, c *types.EgressCeiling) error {
-	if m.cfg.Records == nil {
+	if !m.cfg.Cluster.Ceilings.IsPersistent() {
 		return errdefs.Unsupportedf("projects are managed by the cluster's server; send the request there")
 	}
 	if err := c.Check(); err != nil {
@@ -90,30 +77,15 @@ func (m *Manager) Set(ctx context.Context, p types.Project, c *types.EgressCeili
 		m.confirmed.Store(p, true)
 		return nil
 	}
-	if err := m.store(ctx, p, c); err != nil {
+	if err := m.cfg.Cluster.Ceilings.Set(ctx, p, c); err != nil {
 		return fmt.Errorf("store the outbound ceiling of project %s: %w", p, err)
 	}
+	m.confirmed.Store(p, true)
 	m.cfg.Cluster.Emit(ctx, cluster.Event{Type: "project_ceiling", Message: fmt.Sprintf("outbound ceiling of project %s changed", p), Fields: map[string]string{"name": p.String()}})
 	if err := m.narrow(ctx, m.guestsOf(ctx, p)); err != nil {
 		return errdefs.Unavailablef("the ceiling is stored, but not yet applied to every sandbox and VM; the server retries: %v", err)
 	}
 	return nil
-}
-
-func (m *Manager) store(ctx context.Context, p types.Project, c *types.EgressCeiling) error {
-	m.writeMu.Lock()
-	defer m.writeMu.Unlock()
-	content, err := json.Marshal(c)
-	if c == nil {
-		err = m.cfg.Records.Delete(ctx, p.String())
-	} else if err == nil {
-		err = m.cfg.Records.Put(ctx, p.String(), content)
-	}
-	if err == nil {
-		m.cfg.Cluster.Ceilings.Set(p, c)
-		m.confirmed.Store(p, true)
-	}
-	return err
 }
 
 // IsConfirmed reports whether a project's ceiling is known to be newer than any restored backup.

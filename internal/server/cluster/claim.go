@@ -68,7 +68,7 @@ func (c *Cluster) WithdrawReplicas(ctx context.Context, id types.SandboxID) erro
 	if r.Returning {
 		return errdefs.Unavailablef("sandbox %s is being recovered on node %s; retry later", id, r.Home)
 	}
-	err := c.Replicas.RemoveReplica(ctx, r)
+	err := c.Placements.RemoveReplica(ctx, r)
 	switch {
 	case err == nil, errors.Is(err, errdefs.ErrNotFound):
 		c.Records.SetReplica(id, nil)
@@ -81,7 +81,7 @@ func (c *Cluster) WithdrawReplicas(ctx context.Context, id types.SandboxID) erro
 
 // ReloadReplica reads a sandbox's replica record from the store into memory.
 func (c *Cluster) ReloadReplica(ctx context.Context, id types.SandboxID) error {
-	all, err := c.Replicas.Replicas(ctx)
+	all, err := c.Placements.Replicas(ctx)
 	if err != nil {
 		return fmt.Errorf("read replica records: %w", err)
 	}

@@ -23,6 +23,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/lib/keylock"
 	"github.com/cloister-dev/cloister/internal/server/quota"
 	"github.com/cloister-dev/cloister/internal/server/scheduler"
+	"github.com/cloister-dev/cloister/internal/server/store"
 	"github.com/cloister-dev/cloister/internal/server/waitqueue"
 )
 
@@ -35,16 +36,10 @@ type Config struct {
 	About   About
 	Policy  scheduler.Policy
 	Random  scheduler.Source
-	// Placements, Replicas and Intents store per-sandbox decisions. They are nil in a node's standalone control plane, which makes none.
-	// Stored tracks the checkpoints that may be in the bucket.
-	Placements Placements
-	Replicas   Replicas
-	Intents    Intents
-	Stored     Stored
-	// Lost stores the lost sandboxes. It may be nil.
-	Lost Documents
-	// Points stores where recovery points are replicated. It may be nil.
-	Points Documents
+	// Store is nil in a node's standalone control plane, which makes no decisions about sandboxes.
+	Store *store.Store
+	// Replicated means that the store also has the lost sandboxes.
+	Replicated bool
 	// Nodes are the stored node records. Settings are the administrator's settings for each node.
 	Nodes    []types.Node
 	Settings map[types.NodeID]types.NodeSettings
@@ -75,7 +70,7 @@ type Cluster struct {
 	Records *Records
 	Locks   *keylock.Set[types.SandboxID]
 	Orphans *Orphans
-	// Lost is nil unless Config.Lost is set.
+	// Lost is nil unless Config.Replicated is set.
 	Lost *LostRecords
 	// Points has the records of replicated recovery points.
 	Points *PointRecords
@@ -94,13 +89,11 @@ type Cluster struct {
 	// Queue has the creates that wait for room. Its mutex is acquired before those of Nodes and Quotas.
 	Queue *waitqueue.Queue
 
-	History    History
-	Placements Placements
-	Replicas   Replicas
-	Intents    Intents
+	History History
+	// Placements stores where sandboxes, their replicas and their pending kills are. It is nil on a node.
+	Placements *store.PlacementRecords
 
 	agents Agents
-	stored Stored
 	// lookups rate-limits the node queries for IDs that are not in the index.
 	lookups     *rate.Limiter
 	copySecret  []byte
@@ -125,8 +118,8 @@ func New(ctx context.Context, cfg Config) (*Cluster, error) {
 		Log: cfg.Log, Limits: cfg.Limits, About: cfg.About, Started: time.Now(),
 		Index: newIndex(cfg.Limits.EndedFor, cfg.Limits.EndedMax), Nodes: newNodeTable(cfg.Policy, cfg.Random, cfg.Limits),
 		Records: newRecords(), Locks: NewSandboxLocks(), Orphans: newOrphans(), Routes: newRouteLog(), CPUTime: cputime.NewCounter(),
-		History: cfg.History, Placements: cfg.Placements, Replicas: cfg.Replicas, Intents: cfg.Intents,
-		agents: cfg.Agents, stored: cfg.Stored, lookups: rate.NewLimiter(lookupsPerSecond, lookupsPerSecond), copySecret: cfg.CopySecret, grantSecret: cfg.GrantSecret,
+		History: cfg.History,
+		agents:  cfg.Agents, lookups: rate.NewLimiter(lookupsPerSecond, lookupsPerSecond), copySecret: cfg.CopySecret, grantSecret: cfg.GrantSecret,
 	}
 	c.Index.routes, c.Nodes.routes = c.Routes, c.Routes
 	c.Quotas, c.VMs = c.Index.quotas, newVMTable(c.Routes)
@@ -135,8 +128,17 @@ func New(ctx context.Context, cfg Config) (*Cluster, error) {
 	for _, n := range cfg.Nodes {
 		c.Nodes.restore(n, cfg.Settings[n.ID], c.Started)
 	}
-	if err := errors.Join(c.loadRecords(ctx), c.loadPoints(ctx, cfg.Points)); err != nil {
-		return nil, err
+	c.Points = &PointRecords{cluster: c, writing: NewSandboxLocks(), unsaved: map[types.SandboxID]types.Replica{}}
+	if cfg.Store == nil {
+		return c, nil
 	}
-	return c, c.loadLost(ctx, cfg.Lost)
+	c.Placements = cfg.Store.PlacementRecords
+	err := errors.Join(
+		c.loadRecords(ctx), c.Points.stored.Load(ctx, cfg.Store, "recovery-points"),
+		c.Ceilings.byName.Load(ctx, cfg.Store, "egress-ceilings"), c.Defaults.byName.Load(ctx, cfg.Store, "project-defaults"),
+	)
+	if err == nil && cfg.Replicated {
+		err = c.loadLost(ctx, cfg.Store)
+	}
+	return c, err
 }

@@ -1,32 +1,35 @@
 package cluster
 
 import (
-	"sync"
+	"context"
 
 	"github.com/cloister-dev/cloister/internal/core/types"
+	"github.com/cloister-dev/cloister/internal/server/documents"
 )
 
-// ProjectDefaults caches the defaults that projects set for their sandboxes. Package projects fills it. It is safe for concurrent use.
-type ProjectDefaults struct{ byProject sync.Map }
+// ProjectDefaults has the defaults that projects set for their sandboxes. Package projects changes them. It is safe for concurrent use.
+type ProjectDefaults struct {
+	byName documents.Collection[string, types.SandboxDefaults]
+}
 
 // Of returns a project's defaults.
 func (d *ProjectDefaults) Of(p types.Project) types.SandboxDefaults {
-	found, _ := d.byProject.Load(p)
-	defaults, _ := found.(types.SandboxDefaults)
+	defaults, _ := d.byName.Get(p.String())
 	return defaults
 }
 
-// Set replaces a project's defaults.
-func (d *ProjectDefaults) Set(p types.Project, defaults types.SandboxDefaults) {
-	d.byProject.Store(p, defaults)
+// All returns the defaults by project name.
+func (d *ProjectDefaults) All() map[string]types.SandboxDefaults { return d.byName.All() }
+
+// Set stores a project's defaults.
+func (d *ProjectDefaults) Set(ctx context.Context, p types.Project, defaults types.SandboxDefaults) error {
+	if defaults == (types.SandboxDefaults{}) {
+		return d.byName.DeleteRecord(ctx, p.String())
+	}
+	return d.byName.Put(ctx, p.String(), defaults)
 }
 
 // HasRetention reports whether any project has a retention rule.
 func (d *ProjectDefaults) HasRetention() bool {
-	for _, found := range d.byProject.Range {
-		if defaults, _ := found.(types.SandboxDefaults); defaults.Retention != (types.Retention{}) {
-			return true
-		}
-	}
-	return false
+	return len(d.byName.Select(func(defaults types.SandboxDefaults) bool { return defaults.Retention != types.Retention{} })) > 0
 }

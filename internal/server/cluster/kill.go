@@ -28,10 +28,10 @@ func (c *Cluster) KillLater(ctx context.Context, box types.Sandbox) error {
 
 // PutKill persists a pending kill, so that it survives a server restart. reason is recorded on the sandbox, and told is the event message.
 func (c *Cluster) PutKill(ctx context.Context, k types.KillIntent, reason, told string) error {
-	if c.Intents == nil {
+	if c.Placements == nil {
 		return fmt.Errorf("kill sandbox %s: %w", k.ID, c.About.Member().ServerOnly("sandboxes of other nodes are"))
 	}
-	if err := c.Intents.PutKillIntent(ctx, k); err != nil {
+	if err := c.Placements.PutKillIntent(ctx, k); err != nil {
 		return fmt.Errorf("kill sandbox %s: %w", k.ID, err)
 	}
 	c.Records.SetKill(k.ID, &k)

@@ -2,7 +2,6 @@ package cluster
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
 	"log/slog"
 	"maps"
@@ -15,6 +14,8 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/lib/keylock"
 	"github.com/cloister-dev/cloister/internal/lib/retry"
+	"github.com/cloister-dev/cloister/internal/server/documents"
+	"github.com/cloister-dev/cloister/internal/server/store"
 )
 
 const (
@@ -31,15 +32,15 @@ const (
 //
 // The methods accept a nil receiver, which stores nothing.
 type LostRecords struct {
-	cluster   *Cluster
-	documents Documents
+	cluster *Cluster
+	stored  documents.Collection[types.SandboxID, lostRecord]
 	// writing is held for a sandbox while its record is compared and written.
 	writing *keylock.Set[types.SandboxID]
 
 	// mu is acquired under Index.mu.
 	mu sync.Mutex
-	// stored has the version of the record of each sandbox that is lost or has a record. The zero version means that it has none.
-	stored map[types.SandboxID]lostVersion
+	// tracked has the sandboxes that are lost or have a record.
+	tracked map[types.SandboxID]bool
 }
 
 // lostRecord is the stored form of a lost sandbox.
@@ -63,23 +64,15 @@ func (r *lostRecord) version() lostVersion {
 }
 
 // loadLost adds the stored sandboxes to the index, where any report replaces them. Preconditions: the nodes and records are loaded.
-func (c *Cluster) loadLost(ctx context.Context, documents Documents) error {
-	if documents == nil {
-		return nil
+func (c *Cluster) loadLost(ctx context.Context, st *store.Store) error {
+	l := &LostRecords{cluster: c, writing: NewSandboxLocks(), tracked: make(map[types.SandboxID]bool)}
+	if err := l.stored.Load(ctx, st, "lost-sandboxes"); err != nil {
+		return err
 	}
-	all, err := documents.List(ctx)
-	if err != nil {
-		return fmt.Errorf("read the lost sandboxes: %w", err)
-	}
-	l := &LostRecords{cluster: c, documents: documents, writing: NewSandboxLocks(), stored: make(map[types.SandboxID]lostVersion, len(all))}
-	for id, text := range all {
-		var r lostRecord
-		if err := json.Unmarshal(text, &r); err != nil {
-			return fmt.Errorf("read lost sandbox %s: %w", id, err)
-		}
+	for _, r := range l.stored.All() {
 		box := &r.Sandbox
 		box.ConvertLegacy()
-		l.stored[box.ID] = r.version()
+		l.tracked[box.ID] = true
 		expired := r.StateBeforeLoss == "" && c.Started.Sub(box.EndedAt) > maxLostAge
 		// A moved sandbox that cannot return has no placement anymore.
 		home := c.IsHome(box.NodeID, box.ID) || r.StateBeforeLoss == "" && !c.Records.Elsewhere(box.ID, box.NodeID)
@@ -98,9 +91,7 @@ func (l *LostRecords) observe(e *Entry) {
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if _, known := l.stored[e.Sandbox.ID]; !known {
-		l.stored[e.Sandbox.ID] = lostVersion{}
-	}
+	l.tracked[e.Sandbox.ID] = true
 }
 
 // Sync writes the records of the given sandboxes that are lost, and deletes those of the others. After an error, Run retries.
@@ -128,8 +119,9 @@ func (l *LostRecords) compare(id types.SandboxID) (want lostRecord, outdated boo
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if outdated = l.stored[id] != want.version(); !outdated && !want.version().exists {
-		delete(l.stored, id)
+	have, _ := l.stored.Get(id)
+	if outdated = have.version() != want.version(); !outdated && !want.version().exists {
+		delete(l.tracked, id)
 	}
 	return want, outdated
 }
@@ -144,18 +136,17 @@ func (l *LostRecords) write(ctx context.Context, id types.SandboxID) error {
 	if !outdated {
 		return nil
 	}
-	text, err := json.Marshal(want)
-	if !want.version().exists {
-		err = l.documents.Delete(ctx, string(id))
-	} else if err == nil {
-		err = l.documents.Put(ctx, string(id), text)
+	if want.version().exists {
+		err = l.stored.Put(ctx, id, want)
+	} else {
+		err = l.stored.DeleteRecord(ctx, id)
 	}
 	if err != nil {
 		return fmt.Errorf("update the record of lost sandbox %s: %w", id, err)
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.stored[id] = want.version()
+	l.tracked[id] = true // a concurrent compare may have dropped it
 	return nil
 }
 
@@ -163,7 +154,7 @@ func (l *LostRecords) write(ctx context.Context, id types.SandboxID) error {
 func (l *LostRecords) Run(ctx context.Context) {
 	for l != nil && retry.Wait(ctx, lostSyncInterval) {
 		l.mu.Lock()
-		ids := slices.Collect(maps.Keys(l.stored))
+		ids := slices.Collect(maps.Keys(l.tracked))
 		l.mu.Unlock()
 		if err := l.Sync(ctx, ids...); err != nil && ctx.Err() == nil {
 			l.cluster.Log.LogAttrs(ctx, slog.LevelWarn, "lost sandboxes not stored, retrying", ErrAttr(err))

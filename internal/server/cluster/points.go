@@ -2,13 +2,12 @@ package cluster
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
-	"maps"
 	"sync"
 
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/lib/keylock"
+	"github.com/cloister-dev/cloister/internal/server/documents"
 )
 
 // PointRecord says where the newest replicated recovery point of a sandbox is. Its field Sandbox is always set. Unlike a replica record, it
@@ -16,45 +15,35 @@ import (
 type PointRecord struct {
 	types.Replica
 	// Unsaved means that the store does not have this version yet.
-	Unsaved bool `json:"-"`
+	Unsaved bool
 }
 
 // PointRecords stores the point records, and caches them. Without a store, as on a node, it is always empty. It is safe for concurrent use.
 type PointRecords struct {
-	cluster   *Cluster
-	documents Documents
+	cluster *Cluster
+	stored  documents.Collection[types.SandboxID, types.Replica]
 	// writing is held for a sandbox while its record is written or deleted.
 	writing *keylock.Set[types.SandboxID]
 
-	mu  sync.RWMutex
-	all map[types.SandboxID]PointRecord
-}
-
-func (c *Cluster) loadPoints(ctx context.Context, documents Documents) error {
-	c.Points = &PointRecords{cluster: c, documents: documents, writing: NewSandboxLocks(), all: map[types.SandboxID]PointRecord{}}
-	if documents == nil {
-		return nil
-	}
-	stored, err := documents.List(ctx)
-	if err != nil {
-		return fmt.Errorf("read the records of recovery points: %w", err)
-	}
-	for id, text := range stored {
-		var r PointRecord
-		if err := json.Unmarshal(text, &r); err != nil {
-			return fmt.Errorf("read the record of the recovery point of sandbox %s: %w", id, err)
-		}
-		c.Points.all[r.ID] = r
-	}
-	return nil
+	mu sync.RWMutex
+	// unsaved has the records that are newer than the stored ones.
+	unsaved map[types.SandboxID]types.Replica
 }
 
 // Get returns the record of a sandbox.
 func (p *PointRecords) Get(id types.SandboxID) (PointRecord, bool) {
 	p.mu.RLock()
 	defer p.mu.RUnlock()
-	r, ok := p.all[id]
-	return r, ok
+	return p.get(id)
+}
+
+// get requires mu.
+func (p *PointRecords) get(id types.SandboxID) (PointRecord, bool) {
+	if r, ok := p.unsaved[id]; ok {
+		return PointRecord{Replica: r, Unsaved: true}, true
+	}
+	r, ok := p.stored.Get(id)
+	return PointRecord{Replica: r}, ok
 }
 
 // Has reports whether a sandbox has a record.
@@ -73,7 +62,14 @@ func (p *PointRecords) Protects(box *types.Sandbox) bool {
 func (p *PointRecords) All() map[types.SandboxID]PointRecord {
 	p.mu.RLock()
 	defer p.mu.RUnlock()
-	return maps.Clone(p.all)
+	all := make(map[types.SandboxID]PointRecord)
+	for id, r := range p.stored.All() {
+		all[id] = PointRecord{Replica: r}
+	}
+	for id, r := range p.unsaved {
+		all[id] = PointRecord{Replica: r, Unsaved: true}
+	}
+	return all
 }
 
 // retain turns the withdrawn replica record of a sandbox that is about to resume into a point record. The replication loop stores it, so that
@@ -81,14 +77,14 @@ func (p *PointRecords) All() map[types.SandboxID]PointRecord {
 func (p *PointRecords) retain(r types.Replica) {
 	box, _ := p.cluster.Index.Get(r.ID)
 	home, _ := p.cluster.Nodes.Record(r.Home)
-	if p.documents == nil || !home.Has(types.FeatureRecoveryPoints) || box.Checkpoint != r.Checkpoint {
+	if !p.stored.IsPersistent() || !home.Has(types.FeatureRecoveryPoints) || box.Checkpoint != r.Checkpoint {
 		return
 	}
 	box.RecoveryPoint = box.PausePoint()
 	r.Sandbox, r.Latest = &box, nil
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.all[r.ID] = PointRecord{Replica: r, Unsaved: true}
+	p.unsaved[r.ID] = r
 }
 
 // Update stores the record that change returns, unless it returns nil or the sandbox was killed. change gets the zero record if there is
@@ -101,29 +97,24 @@ func (p *PointRecords) Update(ctx context.Context, id types.SandboxID, change fu
 	defer release()
 	old, _ := p.Get(id)
 	next := change(old)
-	if next == nil || p.documents == nil || p.cluster.Index.IsDeleted(id) || p.cluster.Records.KillPending(id) {
+	if next == nil || !p.stored.IsPersistent() || p.cluster.Index.IsDeleted(id) || p.cluster.Records.KillPending(id) {
 		return nil
 	}
-	text, err := json.Marshal(next)
-	if err != nil {
-		return fmt.Errorf("encode the recovery point of sandbox %s: %w", id, err)
+	// Memory comes first: a write that fails can still commit, and a kill deletes only what Get finds.
+	p.mu.Lock()
+	if current, _ := p.get(id); current.Checkpoint == old.Checkpoint { // otherwise retain has replaced it
+		p.unsaved[id] = *next
 	}
-	// The cache comes first: a write that fails can still commit, and a kill deletes only what the cache has.
-	p.replace(old.Checkpoint, PointRecord{Replica: *next, Unsaved: true})
-	if err := p.documents.Put(ctx, string(id), text); err != nil {
+	p.mu.Unlock()
+	if err := p.stored.Put(ctx, id, *next); err != nil {
 		return fmt.Errorf("record the recovery point of sandbox %s: %w", id, err)
 	}
-	p.replace(next.Checkpoint, PointRecord{Replica: *next})
-	return nil
-}
-
-// replace caches a record, unless retain has replaced that of the expected checkpoint.
-func (p *PointRecords) replace(expected string, r PointRecord) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.all[r.ID].Checkpoint == expected {
-		p.all[r.ID] = r
+	if p.unsaved[id].Checkpoint == next.Checkpoint {
+		delete(p.unsaved, id)
 	}
+	return nil
 }
 
 // Delete deletes the record of a sandbox, so that it cannot return from that point. A missing record is not an error.
@@ -136,11 +127,11 @@ func (p *PointRecords) Delete(ctx context.Context, id types.SandboxID) error {
 	if !p.Has(id) {
 		return nil
 	}
-	if err := p.documents.Delete(ctx, string(id)); err != nil {
+	if err := p.stored.DeleteRecord(ctx, id); err != nil {
 		return fmt.Errorf("delete the record of the recovery point of sandbox %s: %w", id, err)
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	delete(p.all, id)
+	delete(p.unsaved, id)
 	return nil
 }

@@ -25,47 +25,6 @@ type History interface {
 	Query(ctx context.Context, q EventQuery) ([]Event, error)
 }
 
-// Documents stores small encrypted files of one kind. Deleting a missing one is not an error.
-type Documents interface {
-	List(ctx context.Context) (map[string][]byte, error)
-	Put(ctx context.Context, name string, content []byte) error
-	Delete(ctx context.Context, name string) error
-}
-
-// Placements stores the nodes of moved sandboxes. CommitPlacement is the commit point of a move. It returns ErrConflict unless the
-// generation is higher than the stored one, and ErrUnavailable if the outcome is unknown. ChangePlacement updates the fields other than
-// node and generation, and deletes the record if change returns false.
-type Placements interface {
-	Placements(ctx context.Context) ([]types.Placement, error)
-	Placement(ctx context.Context, id types.SandboxID) (types.Placement, error)
-	CommitPlacement(ctx context.Context, p types.Placement) error
-	ChangePlacement(ctx context.Context, id types.SandboxID, change func(*types.Placement) (keep bool)) error
-}
-
-// Replicas stores the records from which paused sandboxes are recovered. Writes return ErrConflict if the stored record is not what the
-// caller expects. MoveReplica also commits the placement, atomically.
-type Replicas interface {
-	Replicas(ctx context.Context) ([]types.Replica, error)
-	CreateReplica(ctx context.Context, r types.Replica) error
-	UpdateReplica(ctx context.Context, old, next types.Replica) error
-	RemoveReplica(ctx context.Context, old types.Replica) error
-	MoveReplica(ctx context.Context, old, next types.Replica, p types.Placement) error
-}
-
-// Intents stores the kills that are pending until a node reconnects.
-type Intents interface {
-	KillIntents(ctx context.Context) ([]types.KillIntent, error)
-	PutKillIntent(ctx context.Context, k types.KillIntent) error
-	DeleteKillIntent(ctx context.Context, id types.SandboxID) error
-}
-
-// Stored tracks the checkpoints that may be in the bucket, from before their upload until after their deletion.
-type Stored interface {
-	Stored(ctx context.Context) ([]types.BucketCheckpoint, error)
-	PutStored(ctx context.Context, s types.BucketCheckpoint) error
-	DeleteStored(ctx context.Context, checkpoint string) error
-}
-
 // Records caches the per-sandbox records: placements, replicas and pending kills. Few sandboxes have any. The store is authoritative.
 type Records struct {
 	mu       sync.RWMutex
@@ -88,18 +47,15 @@ func newRecords() *Records {
 
 // loadRecords fills the cache from the store.
 func (c *Cluster) loadRecords(ctx context.Context) error {
-	if c.Placements == nil { // a standalone control plane has none
-		return nil
-	}
 	placed, err := c.Placements.Placements(ctx)
 	if err != nil {
 		return fmt.Errorf("read placements: %w", err)
 	}
-	copies, err := c.Replicas.Replicas(ctx)
+	copies, err := c.Placements.Replicas(ctx)
 	if err != nil {
 		return fmt.Errorf("read replica records: %w", err)
 	}
-	kills, err := c.Intents.KillIntents(ctx)
+	kills, err := c.Placements.KillIntents(ctx)
 	if err != nil {
 		return fmt.Errorf("read pending kills: %w", err)
 	}
@@ -120,7 +76,7 @@ func (c *Cluster) loadRecords(ctx context.Context) error {
 
 // loadStored loads the bucket checkpoint records. It adds the checkpoints of replica records that predate this tracking.
 func (c *Cluster) loadStored(ctx context.Context) error {
-	all, err := c.stored.Stored(ctx)
+	all, err := c.Placements.Stored(ctx)
 	if err != nil {
 		return fmt.Errorf("read bucket checkpoint records: %w", err)
 	}
@@ -145,7 +101,7 @@ func (c *Cluster) PutStored(ctx context.Context, checkpoint string) error {
 		return nil
 	}
 	s := types.BucketCheckpoint{Checkpoint: checkpoint, At: time.Now().UTC()}
-	if err := c.stored.PutStored(ctx, s); err != nil {
+	if err := c.Placements.PutStored(ctx, s); err != nil {
 		return fmt.Errorf("record bucket checkpoint %s: %w", checkpoint, err)
 	}
 	n.mu.Lock()
@@ -156,7 +112,7 @@ func (c *Cluster) PutStored(ctx context.Context, checkpoint string) error {
 
 // DeleteStored records that a checkpoint was deleted from the bucket.
 func (c *Cluster) DeleteStored(ctx context.Context, checkpoint string) error {
-	if err := c.stored.DeleteStored(ctx, checkpoint); err != nil {
+	if err := c.Placements.DeleteStored(ctx, checkpoint); err != nil {
 		return fmt.Errorf("delete the record of bucket checkpoint %s: %w", checkpoint, err)
 	}
 	c.Records.mu.Lock()

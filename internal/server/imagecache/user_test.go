@@ -13,7 +13,7 @@ import (
 func TestImageUserAfterAnUpgrade(t *testing.T) {
 	inLab(t, nil, func(l lab) {
 		l.pull(python, "a")
-		l.Cluster.Cluster.Defaults.Set("", types.SandboxDefaults{ImageUser: true})
+		l.want(l.Cluster.Cluster.Defaults.Set(l.t.Context(), "", types.SandboxDefaults{ImageUser: true}), nil)
 		_, err := l.create(l.t.Context(), python)
 		l.want(err, errdefs.ErrUnsupported)
 		l.pass(10 * time.Minute)

@@ -9,6 +9,7 @@ package injection
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"maps"
 	"net/netip"
@@ -21,7 +22,9 @@ import (
 	"github.com/cloister-dev/cloister/internal/lib/keylock"
 	agentv1 "github.com/cloister-dev/cloister/internal/rpc/gen/agent/v1"
 	"github.com/cloister-dev/cloister/internal/server/cluster"
+	"github.com/cloister-dev/cloister/internal/server/documents"
 	"github.com/cloister-dev/cloister/internal/server/secrets"
+	"github.com/cloister-dev/cloister/internal/server/store"
 )
 
 // maxProjectBytes limits the bindings of a project together.
@@ -29,9 +32,9 @@ const maxProjectBytes = 64 << 20
 
 // Config has the dependencies of a Manager.
 type Config struct {
-	// Bindings and Keys are nil on a node.
-	Bindings, Keys cluster.Documents
-	Secrets        *secrets.Manager
+	// Store is nil on a node.
+	Store   *store.Store
+	Secrets *secrets.Manager
 	// Outbound and Lookup validate the addresses of proxies. Lookup is net.Resolver.LookupNetIP.
 	Outbound safedial.Rules
 	Lookup   func(ctx context.Context, network, host string) ([]netip.Addr, error)
@@ -44,8 +47,15 @@ type binding struct {
 	Tokens   map[string]string `json:"tokens,omitempty"`
 	// Revisions has one injection, and a second one while the node may have either.
 	Revisions map[string]types.Injection `json:"revisions,omitempty"`
+}
 
-	bytes int
+// size returns the bytes that a binding takes in the store, or 0 for an empty one.
+func (b *binding) size() int {
+	if len(b.Revisions)+len(b.Tokens) == 0 {
+		return 0
+	}
+	content, _ := json.Marshal(b) // it has only strings
+	return len(content)
 }
 
 // Manager binds injections to sandboxes.
@@ -55,12 +65,14 @@ type Manager struct {
 	locks   *keylock.Set[types.SandboxID]
 	wake    chan struct{}
 
-	keysMu sync.Mutex
-	keys   *Keys
+	keysMu     sync.Mutex
+	keys       *Keys
+	storedKeys documents.Collection[string, storedKeys]
 
-	mu       sync.Mutex
-	bindings map[types.SandboxID]binding
-	bytes    map[types.Project]int
+	bindings documents.Collection[types.SandboxID, binding]
+
+	mu    sync.Mutex
+	bytes map[types.Project]int
 	// due has the time of each sandbox's next push. pushing counts the pushes of Run that are in flight.
 	due     map[types.SandboxID]time.Time
 	pushing map[types.NodeID]int
@@ -69,23 +81,17 @@ type Manager struct {
 // New returns a Manager with the stored bindings.
 func New(ctx context.Context, c *cluster.Cluster, cfg Config) (*Manager, error) {
 	m := &Manager{
-		cfg: cfg, cluster: c, locks: cluster.NewSandboxLocks(), wake: make(chan struct{}, 1), bindings: make(map[types.SandboxID]binding), bytes: make(map[types.Project]int),
+		cfg: cfg, cluster: c, locks: cluster.NewSandboxLocks(), wake: make(chan struct{}, 1), bytes: make(map[types.Project]int),
 		due: make(map[types.SandboxID]time.Time), pushing: make(map[types.NodeID]int),
 	}
-	if cfg.Bindings == nil {
+	if cfg.Store == nil {
 		return m, nil
 	}
-	all, err := cfg.Bindings.List(ctx)
-	if err != nil {
-		return nil, fmt.Errorf("read injections: %w", err)
+	if err := errors.Join(m.bindings.Load(ctx, cfg.Store, "injections"), m.storedKeys.Load(ctx, cfg.Store, "egress-keys")); err != nil {
+		return nil, err
 	}
-	for id, content := range all {
-		b := binding{bytes: len(content)}
-		if err := json.Unmarshal(content, &b); err != nil {
-			return nil, fmt.Errorf("decode the injection of sandbox %s: %w", id, err)
-		}
-		m.bindings[types.SandboxID(id)] = b
-		m.bytes[b.Project] += b.bytes
+	for _, b := range m.bindings.All() {
+		m.bytes[b.Project] += b.size()
 	}
 	c.Index.Watch(func(e *cluster.Entry) {
 		if box := &e.Sandbox; box.State == types.StateRunning && box.Egress.InjectionRevision() != "" {
@@ -97,7 +103,7 @@ func New(ctx context.Context, c *cluster.Cluster, cfg Config) (*Manager, error) 
 
 // SpecOf returns a sandbox's current injection and its identity tokens.
 func (m *Manager) SpecOf(box *types.Sandbox) Spec {
-	b, _ := m.binding(box.ID)
+	b, _ := m.bindings.Get(box.ID)
 	if b.Project != box.Project {
 		return Spec{}
 	}
@@ -125,7 +131,7 @@ func (m *Manager) Bind(ctx context.Context, box *types.Sandbox, msg *agentv1.Cre
 		return err
 	}
 	defer release()
-	if _, bound := m.binding(box.ID); bound {
+	if _, bound := m.bindings.Get(box.ID); bound {
 		return nil
 	}
 	b := binding{Project: types.Project(msg.GetProject()), Template: types.TemplateID(msg.GetTemplateId()), Tokens: s.tokens}
@@ -154,7 +160,7 @@ func (m *Manager) Replace(ctx context.Context, id types.SandboxID, rules *types.
 	if err != nil {
 		return err
 	}
-	b, bound := m.binding(id)
+	b, bound := m.bindings.Get(id)
 	if !bound {
 		b = binding{Project: box.Project, Template: box.TemplateID}
 	} else if b.Project != box.Project {
@@ -181,54 +187,39 @@ func (m *Manager) Replace(ctx context.Context, id types.SandboxID, rules *types.
 	return m.store(context.WithoutCancel(ctx), id, b)
 }
 
-func (m *Manager) binding(id types.SandboxID) (binding, bool) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	b, ok := m.bindings[id]
-	return b, ok
-}
-
 // store writes a binding, or deletes it if it is empty. The caller holds the sandbox's lock, and owns b.Revisions.
 func (m *Manager) store(ctx context.Context, id types.SandboxID, b binding) error {
 	maps.DeleteFunc(b.Revisions, func(_ string, in types.Injection) bool { return in.IsZero() })
 	if len(b.Revisions)+len(b.Tokens) == 0 {
 		return m.remove(ctx, id)
 	}
-	content, err := json.Marshal(b)
-	if err != nil {
-		return fmt.Errorf("encode the injection of sandbox %s: %w", id, err)
-	}
-	old, _ := m.binding(id)
-	growth := len(content) - old.bytes
+	old, _ := m.bindings.Get(id)
+	growth := b.size() - old.size()
+	var err error
 	if total := m.addBytes(b.Project, growth); growth > 0 && total > maxProjectBytes {
 		err = errdefs.WithCode(errdefs.CodeQuota, errdefs.Exhaustedf("project %s has reached the limit of %d MiB for injected headers", b.Project, maxProjectBytes>>20))
 	} else {
-		err = m.cfg.Bindings.Put(ctx, string(id), content)
+		err = m.bindings.Put(ctx, id, b)
 	}
 	if err != nil {
 		m.addBytes(b.Project, -growth)
 		return fmt.Errorf("store the injection of sandbox %s: %w", id, err)
 	}
-	b.bytes = len(content)
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	m.bindings[id] = b
 	return nil
 }
 
 // remove deletes a binding. The caller holds the sandbox's lock.
 func (m *Manager) remove(ctx context.Context, id types.SandboxID) error {
-	b, bound := m.binding(id)
+	b, bound := m.bindings.Get(id)
 	if !bound {
 		return nil
 	}
-	if err := m.cfg.Bindings.Delete(ctx, string(id)); err != nil {
+	if err := m.bindings.DeleteRecord(ctx, id); err != nil {
 		return fmt.Errorf("delete the injection of sandbox %s: %w", id, err)
 	}
-	m.addBytes(b.Project, -b.bytes)
+	m.addBytes(b.Project, -b.size())
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	delete(m.bindings, id)
 	delete(m.due, id)
 	return nil
 }

@@ -234,7 +234,10 @@ func TestValidation(t *testing.T) {
 
 func TestProjectLimitLeavesNoSandbox(t *testing.T) {
 	c := servertest.NewCluster(t, nil)
-	must(0, c.Records.Documents("injections").Put(t.Context(), "large", []byte("{}"+strings.Repeat(" ", 64<<20))))
+	large := []byte(`{"tokens":{"a":"` + strings.Repeat("x", 512<<10) + `"}}`)
+	for i := range 128 {
+		must(0, c.Records.Documents("injections").Put(t.Context(), fmt.Sprint("large", i), large))
+	}
 	c.Restart(t, nil)
 	c.Join(t, c.Node)
 	_, err := c.Sandboxes.Create(t.Context(), sandboxes.CreateRequest{Timeout: time.Hour, Injection: header("Key", "value")})

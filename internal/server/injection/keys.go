@@ -2,7 +2,6 @@ package injection
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"time"
@@ -27,7 +26,7 @@ type storedKeys struct {
 
 // Keys returns the cluster's keys, and creates them on first use. Errors: ErrUnsupported on a node.
 func (m *Manager) Keys(ctx context.Context) (*Keys, error) {
-	if m.cfg.Keys == nil {
+	if m.cfg.Store == nil {
 		return nil, errNoServer()
 	}
 	m.keysMu.Lock()
@@ -50,7 +49,7 @@ func (m *Manager) Keys(ctx context.Context) (*Keys, error) {
 
 // CACertificate returns the certificate of the egress CA as PEM, or "" on a node.
 func (m *Manager) CACertificate(ctx context.Context) (string, error) {
-	if m.cfg.Keys == nil {
+	if m.cfg.Store == nil {
 		return "", nil
 	}
 	keys, err := m.Keys(ctx)
@@ -61,13 +60,8 @@ func (m *Manager) CACertificate(ctx context.Context) (string, error) {
 }
 
 func (m *Manager) ensureKeys(ctx context.Context) (k storedKeys, err error) {
-	all, err := m.cfg.Keys.List(ctx)
-	if err != nil {
-		return k, err
-	}
-	if content, ok := all[keysDocument]; ok {
-		err = json.Unmarshal(content, &k)
-		return k, err
+	if stored, ok := m.storedKeys.Get(keysDocument); ok {
+		return stored, nil
 	}
 	if k.CACert, k.CAKey, err = issuer.NewRoot(time.Now()); err != nil {
 		return k, err
@@ -75,9 +69,5 @@ func (m *Manager) ensureKeys(ctx context.Context) (k storedKeys, err error) {
 	if k.TokenKey, err = issuer.NewTokenKey(); err != nil {
 		return k, err
 	}
-	content, err := json.Marshal(k)
-	if err != nil {
-		return k, err
-	}
-	return k, m.cfg.Keys.Put(ctx, keysDocument, content)
+	return k, m.storedKeys.Put(ctx, keysDocument, k)
 }

@@ -46,7 +46,7 @@ func (m *Manager) Prepare(ctx context.Context, in types.Injection, tokens map[st
 	if in.IsZero() && len(tokens) == 0 {
 		return Spec{}, nil
 	}
-	if m.cfg.Bindings == nil {
+	if m.cfg.Store == nil {
 		return Spec{}, errNoServer()
 	}
 	if len(in.Headers) > maxHosts {

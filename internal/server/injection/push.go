@@ -33,18 +33,12 @@ func (m *Manager) SecretChanged(ctx context.Context, p types.Project, name strin
 	var g errgroup.Group
 	g.SetLimit(maxPushes)
 	uses := func(in types.Injection) bool { return SecretsOf(in)[name] }
-	for id, b := range m.all() {
+	for id, b := range m.bindings.All() {
 		if b.Project == p && slices.ContainsFunc(slices.Collect(maps.Values(b.Revisions)), uses) {
 			g.Go(func() error { m.lockAndPush(ctx, id); return nil })
 		}
 	}
 	_ = g.Wait() // none returns an error
-}
-
-func (m *Manager) all() map[types.SandboxID]binding {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	return maps.Clone(m.bindings)
 }
 
 // Run renews the values on the nodes and deletes the bindings of deleted sandboxes, until ctx is done.
@@ -114,7 +108,7 @@ func (m *Manager) schedule(id types.SandboxID, within time.Duration) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	at := time.Now().Add(within)
-	_, bound := m.bindings[id]
+	_, bound := m.bindings.Get(id)
 	if due, scheduled := m.due[id]; !bound || scheduled && due.Before(at) {
 		return
 	}
@@ -142,7 +136,7 @@ func (m *Manager) lockAndPush(ctx context.Context, id types.SandboxID) {
 
 // push sends a sandbox's values to its node, and schedules the next push. The caller holds the sandbox's lock.
 func (m *Manager) push(ctx context.Context, id types.SandboxID) {
-	b, _ := m.binding(id)
+	b, _ := m.bindings.Get(id)
 	box, _ := m.cluster.Index.Get(id)
 	if _, ok := b.Revisions[box.Egress.InjectionRevision()]; !ok || box.State.Ended() {
 		return
@@ -177,7 +171,7 @@ func (m *Manager) send(ctx context.Context, box *types.Sandbox, b *binding) erro
 // sweep deletes the bindings of the sandboxes that were also gone in the previous sweep, and returns those that are gone now.
 func (m *Manager) sweep(ctx context.Context, before map[types.SandboxID]bool) map[types.SandboxID]bool {
 	gone := make(map[types.SandboxID]bool)
-	for id := range m.all() {
+	for id := range m.bindings.All() {
 		if gone[id] = m.cluster.IsGone(id); !gone[id] || !before[id] || m.cluster.MayDelete(ctx) != nil {
 			continue
 		}

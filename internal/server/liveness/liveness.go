@@ -8,6 +8,7 @@ import (
 
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/server/cluster"
+	"github.com/cloister-dev/cloister/internal/server/store"
 )
 
 // Tracker tracks the online nodes and proxies. It is safe for concurrent use.
@@ -15,11 +16,11 @@ type Tracker struct {
 	cluster *cluster.Cluster
 	roster  *roster
 	// records is nil if only the members that report to this process are tracked.
-	records Records
+	records *store.MemberRecords
 }
 
 // New returns an empty tracker. If records is nil, it tracks only the members that report to this process.
-func New(cl *cluster.Cluster, records Records) *Tracker {
+func New(cl *cluster.Cluster, records *store.MemberRecords) *Tracker {
 	return &Tracker{cluster: cl, roster: newRoster(), records: records}
 }
 

@@ -22,14 +22,6 @@ const (
 	maxHeartbeats = 256
 )
 
-// Records stores presence records. Attend renews a record until ctx is done, and the record expires within ttl after that.
-type Records interface {
-	Attend(ctx context.Context, p store.Presence, ttl time.Duration) error
-	RemovePresence(ctx context.Context, m types.Member) error
-	Presences(ctx context.Context) ([]store.Presence, error)
-	WatchPresences(ctx context.Context, w store.Watcher[store.Presence]) error
-}
-
 // proxyFollower is notified when proxies come online or go offline.
 type proxyFollower interface {
 	// Expect reports that a proxy is online, Gone that it is offline, and Forget that it has left the cluster.

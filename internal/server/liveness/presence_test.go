@@ -10,18 +10,29 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/server"
 	"github.com/cloister-dev/cloister/internal/server/servertest"
+	"github.com/cloister-dev/cloister/internal/server/store"
 )
 
 // TestNodesHaveLeases checks that a node's record lasts as long as its heartbeats, even across a server restart.
 func TestNodesHaveLeases(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		there := servertest.NewPresences()
 		change := func(cfg *server.Config) {
-			cfg.Presences = there
+			servertest.WithLeases(cfg)
 			servertest.DefaultLimits(cfg)
 		}
 		c := servertest.NewCluster(t, change)
 		stop := servertest.RunServer(t, c.Server)
+		presence := func() (store.Presence, bool) {
+			t.Helper()
+			all, err := c.Records.Presences(t.Context())
+			if err != nil {
+				t.Fatal(err)
+			}
+			if len(all) == 0 {
+				return store.Presence{}, false
+			}
+			return all[0], true
+		}
 		beat := func() {
 			t.Helper()
 			if err := c.Report(t, c.Node, false); err != nil {
@@ -33,7 +44,7 @@ func TestNodesHaveLeases(t *testing.T) {
 			beat()
 			servertest.Sleep(2 * time.Second)
 		}
-		if p, ok := there.Get("node/aaaaaa"); !ok || p.Name != "node-aaaaaa" || p.Epoch == 0 {
+		if p, ok := presence(); !ok || p.Name != "node-aaaaaa" || p.Epoch == 0 {
 			t.Errorf("presence record of a reporting node: %+v, %t", p, ok)
 		}
 		stop()
@@ -43,7 +54,7 @@ func TestNodesHaveLeases(t *testing.T) {
 			t.Errorf("node with a lease but no report is %s, want suspect", n.State)
 		}
 		servertest.Sleep(16*time.Second + 500*time.Millisecond) // the server checks its nodes every second
-		if _, ok := there.Get("node/aaaaaa"); ok {
+		if _, ok := presence(); ok {
 			t.Error("lease did not expire after the heartbeats stopped")
 		}
 		if n := servertest.MustGetNode(t, c, "aaaaaa"); n.State != types.NodeDown {
@@ -51,7 +62,7 @@ func TestNodesHaveLeases(t *testing.T) {
 		}
 		c.Join(t, c.Node)
 		beat()
-		if _, ok := there.Get("node/aaaaaa"); !ok || servertest.MustGetNode(t, c, "aaaaaa").State != types.NodeReady {
+		if _, ok := presence(); !ok || servertest.MustGetNode(t, c, "aaaaaa").State != types.NodeReady {
 			t.Error("reconnected node has no lease or is not ready")
 		}
 		servertest.Sleep(2 * time.Second)

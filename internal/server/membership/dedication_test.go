@@ -32,7 +32,7 @@ func TestDedicationOutlastsJoins(t *testing.T) {
 	join("with a limited token", membership.TokenRequest{Projects: types.Dedication{"evals"}})
 
 	c.Restart(t, func(cfg *server.Config) {
-		cfg.Members, cfg.Tokens, cfg.Authority, cfg.Gate = c.store, c.store, c.authority, c.gate
+		cfg.Authority, cfg.Gate = c.authority, c.gate
 		cfg.Limits.SuspectAfter, cfg.Limits.DownAfter = time.Nanosecond, time.Nanosecond
 	})
 	host, n = newJoiningHost(t, "cccccc", host.name), servertest.NewNode("cccccc")

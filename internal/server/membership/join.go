@@ -45,28 +45,6 @@ type signer interface {
 	ClusterID() string
 }
 
-// Records stores the members. Admit consumes a use of the join token in the same transaction.
-type Records interface {
-	Admit(ctx context.Context, a store.Admission, now time.Time) (store.Member, error)
-	// CheckToken does not consume a use.
-	CheckToken(ctx context.Context, a store.Admission, now time.Time) (store.Token, error)
-	Member(ctx context.Context, m types.Member) (store.Member, error)
-	AdoptMember(ctx context.Context, m store.Member) (store.Member, error)
-	Servers(ctx context.Context) ([]types.Server, error)
-	roster
-}
-
-// roster is the part of Records for existing members.
-type roster interface {
-	Members(ctx context.Context) ([]store.Member, error)
-	RenewMember(ctx context.Context, m types.Member, keyFingerprint string, c store.Certificate, now time.Time) (store.Member, error)
-	RemoveMember(ctx context.Context, m types.Member, now time.Time) (store.Member, error)
-	// Denied reports, from memory, whether a member or its certificate is revoked. An empty serial checks only the member.
-	Denied(m types.Member, serial string) bool
-	// Refused returns the revocation list, and a version that changes with it.
-	Refused() (version string, all []types.Revocation)
-}
-
 // Gate is the cluster port that members connect to. Servers returns the HOST:PORT of each server. Drop closes a member's connections.
 type Gate interface {
 	Open(ctx context.Context) error
@@ -96,8 +74,7 @@ const defaultGrace = 7 * 24 * time.Hour
 // admission has the dependencies and state for admitting members. Without them, the cluster is a single host.
 type admission struct {
 	authority Authority
-	members   Records
-	tokens    TokenRecords
+	members   *store.Store
 	gate      Gate
 	nodes     nodeRemover
 	ttl       time.Duration
@@ -113,7 +90,7 @@ const maxLeavers = 64
 
 func newAdmission(cfg *Config) *admission {
 	j := &admission{
-		authority: cfg.Authority, members: cfg.Members, tokens: cfg.Tokens, gate: cfg.Gate, ttl: cfg.CertificateTTL, grace: cfg.CertificateGrace,
+		authority: cfg.Authority, members: cfg.Store, gate: cfg.Gate, ttl: cfg.CertificateTTL, grace: cfg.CertificateGrace,
 		leavers: make(chan types.Member, maxLeavers), renewals: renewals{forced: make(map[types.Member]bool), trust: make(map[types.Member]string)},
 	}
 	j.ttl = cmp.Or(j.ttl, defaultCertificateTTL)
@@ -123,7 +100,7 @@ func newAdmission(cfg *Config) *admission {
 
 // enabled reports whether hosts can join.
 func (j *admission) enabled() bool {
-	return j.authority != nil && j.members != nil && j.tokens != nil && j.gate != nil
+	return j.authority != nil && j.members != nil && j.gate != nil
 }
 
 // check returns ErrUnsupported if joining is disabled.

@@ -7,7 +7,6 @@ import (
 	"crypto/rand"
 	"crypto/x509"
 	"errors"
-	"log/slog"
 	"slices"
 	"strings"
 	"testing"
@@ -24,32 +23,21 @@ import (
 	"github.com/cloister-dev/cloister/internal/server/cluster"
 	"github.com/cloister-dev/cloister/internal/server/membership"
 	"github.com/cloister-dev/cloister/internal/server/servertest"
-	"github.com/cloister-dev/cloister/internal/server/store"
 )
 
-// joinCluster is a cluster that hosts can join, with a real store and CA.
+// joinCluster is a cluster that hosts can join, with a real CA.
 type joinCluster struct {
 	*servertest.Cluster
 	authority *auth.RotatingCA
-	store     *store.Store
 	gate      *gate
 }
 
 func newJoinCluster(t *testing.T) *joinCluster {
 	t.Helper()
-	st, err := store.Open(t.Context(), store.Config{Dir: t.TempDir(), Logger: slog.New(slog.DiscardHandler)})
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() {
-		if err := st.Close(); err != nil {
-			t.Error(err)
-		}
-	})
 	authority := servertest.NewAuthority(t)
-	c := &joinCluster{authority: authority, store: st, gate: &gate{}}
+	c := &joinCluster{authority: authority, gate: &gate{}}
 	c.Cluster = servertest.NewCluster(t, func(cfg *server.Config) {
-		cfg.Members, cfg.Tokens, cfg.Authority, cfg.Gate = st, st, authority, c.gate
+		cfg.Authority, cfg.Gate = authority, c.gate
 	})
 	return c
 }
@@ -137,7 +125,7 @@ func TestJoin(t *testing.T) {
 	if len(events) != 1 || events[0].NodeID != "bbbbbb" || events[0].Message != "node second joined" || events[0].Fields["member"] != "node/bbbbbb" {
 		t.Errorf("%+v", events)
 	}
-	if c.store.Denied(n.identity.Member(), n.identity.Serial()) {
+	if c.Records.Denied(n.identity.Member(), n.identity.Serial()) {
 		t.Error("the member is denied")
 	}
 }
@@ -298,13 +286,13 @@ func TestLeave(t *testing.T) {
 	if _, err := c.Membership.Leave(ctx, &clusterv1.LeaveRequest{}); !errors.Is(err, errdefs.ErrConflict) || !strings.Contains(err.Error(), "sandbox") {
 		t.Fatalf("leave with a sandbox: %v, want a conflict", err)
 	}
-	if c.store.Denied(who, n.identity.Serial()) {
+	if c.Records.Denied(who, n.identity.Serial()) {
 		t.Error("the member is denied after a rejected leave")
 	}
 	if _, err := c.Membership.Leave(ctx, &clusterv1.LeaveRequest{Force: true}); err != nil {
 		t.Fatal(err)
 	}
-	if !c.store.Denied(who, n.identity.Serial()) {
+	if !c.Records.Denied(who, n.identity.Serial()) {
 		t.Error("not denied after it left")
 	}
 	if events := c.events(t, "member_left"); len(events) != 1 || events[0].Message != "node second left" {
@@ -363,7 +351,7 @@ func TestReadmit(t *testing.T) {
 	c, n := newJoinCluster(t), newJoiningHost(t, "bbbbbb", "second")
 	cfg := func(grace time.Duration) func(*server.Config) {
 		return func(cfg *server.Config) {
-			cfg.Members, cfg.Tokens, cfg.Authority, cfg.Gate = c.store, c.store, c.authority, c.gate
+			cfg.Authority, cfg.Gate = c.authority, c.gate
 			cfg.CertificateTTL, cfg.CertificateGrace = time.Second, grace
 		}
 	}
@@ -399,7 +387,7 @@ func TestReadmit(t *testing.T) {
 	if err := readmit(); !errors.Is(err, errdefs.ErrDenied) || !strings.Contains(err.Error(), "no longer a member of the cluster") {
 		t.Errorf("readmit after removal: %v", err)
 	}
-	if err := c.store.PruneMembers(t.Context(), time.Now()); err != nil {
+	if err := c.Records.PruneMembers(t.Context(), time.Now()); err != nil {
 		t.Fatal(err)
 	}
 	if err := readmit(); !errors.Is(err, errdefs.ErrDenied) {
@@ -415,7 +403,7 @@ func TestReadmitAfterRestore(t *testing.T) {
 	}
 	joinedAt, restored := time.Now(), newJoinCluster(t)
 	restored.Restart(t, func(cfg *server.Config) {
-		cfg.Members, cfg.Tokens, cfg.Authority, cfg.Gate = restored.store, restored.store, c.authority, restored.gate
+		cfg.Authority, cfg.Gate = c.authority, restored.gate
 	})
 	for _, tt := range []struct {
 		name     string
@@ -443,9 +431,7 @@ func TestReadmitAfterRestore(t *testing.T) {
 // A server issues the certificates of its own node and proxy, and removing the server would leave their records behind.
 func TestMembersOfServersAreNotAdopted(t *testing.T) {
 	c := newJoinCluster(t)
-	c.Restart(t, func(cfg *server.Config) {
-		cfg.Members, cfg.Tokens, cfg.Authority, cfg.Gate = withServer{c.store}, c.store, c.authority, c.gate
-	})
+	c.Records.PutJSON(t, "servers/server", `{"id":"server","node":"bbbbbb"}`)
 	c.Server.Cluster.Restoring.Store(true)
 	for _, m := range []types.Member{{Role: types.RoleProxy, ID: "server"}, {Role: types.RoleNode, ID: "bbbbbb"}, {Role: types.RoleNode, ID: "cccccc"}} {
 		if err := c.Membership.AdoptCaller(membership.WithMember(t.Context(), m), "", ""); err != nil {
@@ -455,11 +441,4 @@ func TestMembersOfServersAreNotAdopted(t *testing.T) {
 	if all, err := c.Membership.ListMembers(t.Context()); err != nil || len(all) != 1 || all[0].ID != "cccccc" {
 		t.Errorf("members %+v, %v; want only the node that belongs to no server", all, err)
 	}
-}
-
-// withServer is a store that has the record of one server.
-type withServer struct{ *store.Store }
-
-func (withServer) Servers(context.Context) ([]types.Server, error) {
-	return []types.Server{{ID: "server", Node: "bbbbbb"}}, nil
 }

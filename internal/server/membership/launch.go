@@ -73,7 +73,7 @@ func (ms *Manager) RevokeInvites(ctx context.Context) error {
 	if !ms.admission.enabled() {
 		return nil
 	}
-	all, err := ms.admission.tokens.Tokens(ctx)
+	all, err := ms.admission.members.Tokens(ctx)
 	if err != nil {
 		return fmt.Errorf("list join tokens: %w", err)
 	}

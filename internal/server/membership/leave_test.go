@@ -5,16 +5,13 @@ import (
 	"errors"
 	"slices"
 	"testing"
-	"time"
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
 	clusterv1 "github.com/cloister-dev/cloister/internal/rpc/gen/cluster/v1"
-	"github.com/cloister-dev/cloister/internal/server"
 	"github.com/cloister-dev/cloister/internal/server/membership"
 	"github.com/cloister-dev/cloister/internal/server/nodes"
 	"github.com/cloister-dev/cloister/internal/server/servertest"
-	"github.com/cloister-dev/cloister/internal/server/store"
 )
 
 // TestStoppedNodeCanLeave lets a stopped node leave before it is marked down.
@@ -49,31 +46,21 @@ func TestStoppedNodeCanLeave(t *testing.T) {
 	}
 }
 
-// interruptedStore cancels a request once it has removed a member.
-type interruptedStore struct {
-	*store.Store
-
-	cancel func()
-}
-
-func (s interruptedStore) RemoveMember(ctx context.Context, m types.Member, now time.Time) (store.Member, error) {
-	defer s.cancel()
-	return s.Store.RemoveMember(ctx, m, now)
-}
-
 // TestLeaveOutlivesItsConnection covers a slow leave, during which the server closes the connection of the removed member.
 func TestLeaveOutlivesItsConnection(t *testing.T) {
 	n := newJoiningHost(t, "bbbbbb", "second")
 	ctx, cancel := context.WithCancel(membership.WithMember(t.Context(), n.identity.Member()))
 	defer cancel()
 	c := newJoinCluster(t)
-	c.Cluster = servertest.NewCluster(t, func(cfg *server.Config) {
-		cfg.Members, cfg.Tokens, cfg.Authority, cfg.Gate = interruptedStore{c.store, cancel}, c.store, c.authority, c.gate
-	})
 	if err := c.join(t, n, c.token(t, membership.TokenRequest{})); err != nil {
 		t.Fatal(err)
 	}
 	c.Join(t, servertest.NewNode("bbbbbb"))
+	c.Records.Intercept("members/", func(commit func()) error {
+		commit()
+		cancel()
+		return nil
+	})
 	_, left := c.Membership.Leave(ctx, &clusterv1.LeaveRequest{})
 	if _, err := c.Nodes.GetNode(t.Context(), "bbbbbb"); ctx.Err() == nil || !errors.Is(err, errdefs.ErrNotFound) {
 		t.Errorf("leave: %v; get the node: %v, want ErrNotFound", left, err)

@@ -6,13 +6,13 @@ import (
 
 	"github.com/cloister-dev/cloister/internal/server/cluster"
 	"github.com/cloister-dev/cloister/internal/server/liveness"
+	"github.com/cloister-dev/cloister/internal/server/store"
 	"github.com/cloister-dev/cloister/internal/server/templates"
 )
 
-// Config configures the membership manager. Joining is disabled unless Members, Tokens, Authority and Gate are all set.
+// Config configures the membership manager. Joining is disabled unless Store, Authority and Gate are all set.
 type Config struct {
-	Members   Records
-	Tokens    TokenRecords
+	Store     *store.Store
 	Authority Authority
 	Gate      Gate
 	// CertificateTTL is the lifetime of a member certificate: 24 h by default. CertificateGrace is how long after it expires a member can

@@ -15,7 +15,7 @@ func TestReplaceSparesLiveNodeAfterRestart(t *testing.T) {
 	c := newJoinCluster(t)
 	req, _ := newJoiningHost(t, "bbbbbb", "node-aaaaaa").request(t, c.token(t, membership.TokenRequest{Replace: true}))
 	c.Restart(t, func(cfg *server.Config) {
-		cfg.Members, cfg.Tokens, cfg.Authority, cfg.Gate = c.store, c.store, c.authority, c.gate
+		cfg.Authority, cfg.Gate = c.authority, c.gate
 		cfg.Limits.CallDeadline = time.Millisecond // the join stops waiting for the node
 	})
 	if _, err := c.Membership.Join(t.Context(), req); !errors.Is(err, errdefs.ErrUnavailable) {

@@ -25,13 +25,6 @@ const (
 // TokenValid is the state of a token that can admit hosts.
 const TokenValid = "valid"
 
-// TokenRecords stores join tokens.
-type TokenRecords interface {
-	CreateToken(ctx context.Context, t store.Token) error
-	Tokens(ctx context.Context) ([]store.Token, error)
-	RevokeToken(ctx context.Context, id string, now time.Time) error
-}
-
 // Token is a join token without its secret.
 type Token struct {
 	ID   string
@@ -111,7 +104,7 @@ func (ms *Manager) CreateToken(ctx context.Context, req TokenRequest) (CreatedTo
 	}
 	now := time.Now().UTC()
 	kept := store.Token{ID: id, Role: req.Role, Hash: hash, Uses: uses, Replace: req.Replace, Projects: req.Projects, Ancestors: req.Ancestors, ByLaunchToken: req.byLaunchToken, CreatedAt: now, ExpiresAt: now.Add(req.TTL)}
-	if err := ms.admission.tokens.CreateToken(ctx, kept); err != nil {
+	if err := ms.admission.members.CreateToken(ctx, kept); err != nil {
 		return CreatedToken{}, fmt.Errorf("create join token: %w", err)
 	}
 	ms.cluster.Log.LogAttrs(ctx, slog.LevelInfo, "join token created", slog.String("token_id", id), slog.String("role", string(req.Role)),
@@ -153,7 +146,7 @@ func (ms *Manager) ListTokens(ctx context.Context) ([]Token, error) {
 	if !ms.admission.enabled() {
 		return []Token{}, nil
 	}
-	all, err := ms.admission.tokens.Tokens(ctx)
+	all, err := ms.admission.members.Tokens(ctx)
 	if err != nil {
 		return nil, fmt.Errorf("list join tokens: %w", err)
 	}
@@ -170,7 +163,7 @@ func (ms *Manager) RevokeToken(ctx context.Context, id string) error {
 	if err := ms.admission.check(); err != nil {
 		return err
 	}
-	if err := ms.admission.tokens.RevokeToken(ctx, id, time.Now().UTC()); err != nil {
+	if err := ms.admission.members.RevokeToken(ctx, id, time.Now().UTC()); err != nil {
 		return fmt.Errorf("revoke join token: %w", err)
 	}
 	ms.cluster.Emit(ctx, cluster.Event{Type: "token_revoked", Message: fmt.Sprintf("join token %s revoked", id), Fields: map[string]string{"token_id": id}})

@@ -40,7 +40,7 @@ func TestKillDuringAnInheritedRecovery(t *testing.T) {
 		next := old
 		next.Home, next.Generation, next.Returning = target.ID, old.Generation+1, true
 		at := types.Placement{ID: box.ID, Node: target.ID, Generation: next.Generation}
-		if err := errors.Join(c.Decided.CreateReplica(t.Context(), old), c.Decided.MoveReplica(t.Context(), old, next, at)); err != nil {
+		if err := errors.Join(c.Records.CreateReplica(t.Context(), old), c.Records.MoveReplica(t.Context(), old, next, at)); err != nil {
 			t.Fatal(err)
 		}
 		c.Restart(t, nil)

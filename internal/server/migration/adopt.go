@@ -163,7 +163,7 @@ func (mg *Migrator) AdoptReplica(ctx context.Context, node types.NodeID, checkpo
 	if err := mg.cluster.WithdrawReplicas(ctx, id); err != nil { // the record of an earlier pause
 		return err
 	}
-	if err := mg.cluster.Replicas.CreateReplica(ctx, r); err != nil {
+	if err := mg.cluster.Placements.CreateReplica(ctx, r); err != nil {
 		return errors.Join(err, mg.cluster.ReloadReplica(ctx, id))
 	}
 	mg.cluster.Records.SetReplica(id, &r)

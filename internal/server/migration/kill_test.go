@@ -76,10 +76,10 @@ func TestKillOnPartitionedNode(t *testing.T) {
 				if left := records(t, c); len(left) > 0 {
 					t.Errorf("records %+v", left)
 				}
-				if left, err := c.Decided.Placements(t.Context()); err != nil || len(left) > 0 {
+				if left, err := c.Records.Placements(t.Context()); err != nil || len(left) > 0 {
 					t.Errorf("placements %+v, %v", left, err)
 				}
-				if left, err := c.Decided.KillIntents(t.Context()); err != nil || len(left) > 0 {
+				if left, err := c.Records.KillIntents(t.Context()); err != nil || len(left) > 0 {
 					t.Errorf("remaining kill intents: %+v, %v", left, err)
 				}
 				if told, err := c.Cluster.Events(t.Context(), cluster.EventQuery{SandboxID: box.ID, Type: "kill_wanted"}); err != nil ||

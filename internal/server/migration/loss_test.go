@@ -181,7 +181,7 @@ func TestKillLost(t *testing.T) {
 			if has := c.Node.Has(box.ID); has != agentv1.State_STATE_UNSPECIFIED {
 				t.Errorf("node still has the sandbox in state %s", has)
 			}
-			if left, err := c.Decided.KillIntents(t.Context()); err != nil || len(left) != 0 {
+			if left, err := c.Records.KillIntents(t.Context()); err != nil || len(left) != 0 {
 				t.Errorf("%v, %v", left, err)
 			}
 		})
@@ -230,7 +230,7 @@ func newReplicatedCluster(t *testing.T) (c *servertest.Cluster, others [2]*serve
 
 func records(t *testing.T, c *servertest.Cluster) []types.Replica {
 	t.Helper()
-	all, err := c.Decided.Replicas(t.Context())
+	all, err := c.Records.Replicas(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -277,11 +277,11 @@ func TestReplicaIsCreatedAndFenced(t *testing.T) {
 func TestFenceBlocksResume(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, _, box := newReplicatedCluster(t)
-		c.Decided.FailWrites(errdefs.Unavailablef("the store does not answer"), false)
+		c.Records.FailWrites("", false)
 		if _, _, err := c.Sandboxes.Connect(t.Context(), box.ID, servertest.HourConnect()); !errors.Is(err, errdefs.ErrUnavailable) || c.Node.Resumes() != 0 {
 			t.Errorf("%v, %d resumes", err, c.Node.Resumes())
 		}
-		c.Decided.FailWrites(nil, false)
+		c.Records.Heal()
 		if _, _, err := c.Sandboxes.Connect(t.Context(), box.ID, servertest.HourConnect()); err != nil {
 			t.Error(err)
 		}

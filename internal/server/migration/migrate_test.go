@@ -120,7 +120,7 @@ func TestDrain(t *testing.T) {
 			t.Fatal(err)
 		}
 		p.advanceBoth(t, 3*time.Second)
-		if _, err := p.Decided.Placement(t.Context(), p.box.ID); !errors.Is(err, errdefs.ErrNotFound) {
+		if _, err := p.Records.Placement(t.Context(), p.box.ID); !errors.Is(err, errdefs.ErrNotFound) {
 			t.Errorf("placement after the kill: %v, want ErrNotFound", err)
 		}
 	})
@@ -199,10 +199,10 @@ func TestCommitUnknown(t *testing.T) {
 	for _, after := range []bool{true, false} {
 		synctest.Test(t, func(t *testing.T) {
 			p := newPair(t)
-			p.Decided.FailWrites(errdefs.Unavailablef("the store does not answer"), after)
+			p.Records.FailWrites("placements/", after)
 			p.drain(t, nodes.DrainRequest{})
 			p.advanceBoth(t, 3*time.Second)
-			p.Decided.FailWrites(nil, false)
+			p.Records.Heal()
 			p.advanceBoth(t, 20*time.Second)
 			p.check(t, p.b, types.StateRunning, agentv1.State_STATE_RUNNING)
 		})

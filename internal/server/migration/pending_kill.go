@@ -33,7 +33,7 @@ func (mg *Migrator) runPendingKill(ctx context.Context, k types.KillIntent) erro
 		return nil
 	}
 	if r, ok := mg.cluster.Records.Replica(k.ID); ok { // even during a recovery, whose copy was just killed
-		if err := mg.cluster.Replicas.RemoveReplica(ctx, r); err != nil && !errors.Is(err, errdefs.ErrNotFound) {
+		if err := mg.cluster.Placements.RemoveReplica(ctx, r); err != nil && !errors.Is(err, errdefs.ErrNotFound) {
 			return errors.Join(fmt.Errorf("delete the replica record of sandbox %s: %w", k.ID, err), mg.cluster.ReloadReplica(ctx, k.ID))
 		}
 		mg.cluster.Records.SetReplica(k.ID, nil)
@@ -46,7 +46,7 @@ func (mg *Migrator) runPendingKill(ctx context.Context, k types.KillIntent) erro
 	now := time.Now()
 	mg.cluster.Tombstone(k.ID, cluster.KillReason)
 	mg.cluster.Index.Apply(&cluster.Entry{Final: true, Sandbox: types.Sandbox{ID: k.ID, NodeID: k.Node, State: types.StateDeleted, Reason: cluster.KillReason, EndedAt: now.UTC()}}, now)
-	if err := mg.cluster.Intents.DeleteKillIntent(ctx, k.ID); err != nil {
+	if err := mg.cluster.Placements.DeleteKillIntent(ctx, k.ID); err != nil {
 		return fmt.Errorf("delete the pending kill of sandbox %s: %w", k.ID, err)
 	}
 	mg.cluster.Records.SetKill(k.ID, nil)

@@ -100,10 +100,10 @@ func (p *pair) gone(t *testing.T) {
 	if got, err := p.Sandboxes.Get(t.Context(), p.box.ID); !errors.Is(err, errdefs.ErrNotFound) {
 		t.Errorf("sandbox is %s, %v; want ErrNotFound", got.State, err)
 	}
-	if left, err := p.Decided.Placement(t.Context(), p.box.ID); !errors.Is(err, errdefs.ErrNotFound) {
+	if left, err := p.Records.Placement(t.Context(), p.box.ID); !errors.Is(err, errdefs.ErrNotFound) {
 		t.Errorf("remaining placement: %+v, %v", left, err)
 	}
-	if left, err := p.Decided.KillIntents(t.Context()); err != nil || len(left) > 0 {
+	if left, err := p.Records.KillIntents(t.Context()); err != nil || len(left) > 0 {
 		t.Errorf("remaining kill intents: %+v, %v", left, err)
 	}
 }

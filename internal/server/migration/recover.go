@@ -70,11 +70,11 @@ func (mg *Migrator) storeReplica(ctx context.Context, r types.Replica) (types.Re
 		merged := r
 		mergeCopies(&merged, &old)
 		// The store lacks a record whose creation has timed out. Memory must retain it, because that write can still commit.
-		if err := mg.cluster.Replicas.UpdateReplica(ctx, old, merged); !errors.Is(err, errdefs.ErrNotFound) {
+		if err := mg.cluster.Placements.UpdateReplica(ctx, old, merged); !errors.Is(err, errdefs.ErrNotFound) {
 			return merged, err
 		}
 	}
-	return r, mg.cluster.Replicas.CreateReplica(ctx, r)
+	return r, mg.cluster.Placements.CreateReplica(ctx, r)
 }
 
 // mergeCopies adds the copies that a concurrent job has recorded for the same pause.
@@ -131,7 +131,7 @@ func (mg *Migrator) recoverLocked(ctx context.Context, r types.Replica, to types
 // commitRecovery replaces a replica record and the sandbox's placement in one transaction. After an error it reloads both,
 // because the transaction may have committed.
 func (mg *Migrator) commitRecovery(ctx context.Context, old, next types.Replica, at types.Placement) error {
-	if err := mg.cluster.Replicas.MoveReplica(ctx, old, next, at); err != nil {
+	if err := mg.cluster.Placements.MoveReplica(ctx, old, next, at); err != nil {
 		return errors.Join(fmt.Errorf("recover sandbox %s: %w", old.ID, err), mg.cluster.ReloadReplica(ctx, old.ID), mg.cluster.ReloadPlacement(ctx, old.ID))
 	}
 	mg.cluster.Records.SetReplica(old.ID, &next)
@@ -232,7 +232,7 @@ func (mg *Migrator) restoreReplica(ctx context.Context, r types.Replica) error {
 		}
 	}
 	mg.Replication.drop(r.Home, r.Checkpoint)
-	if err := mg.cluster.Replicas.RemoveReplica(ctx, r); err != nil && !errors.Is(err, errdefs.ErrNotFound) {
+	if err := mg.cluster.Placements.RemoveReplica(ctx, r); err != nil && !errors.Is(err, errdefs.ErrNotFound) {
 		return errors.Join(err, mg.cluster.ReloadReplica(ctx, r.ID))
 	}
 	mg.cluster.Records.SetReplica(r.ID, nil)

@@ -209,7 +209,7 @@ func TestBucketIsClearedByTheNextServer(t *testing.T) {
 			if got := c.Agents.Stored(); len(got) != 0 {
 				t.Errorf("in the bucket: %v", got)
 			}
-			if left, err := c.Decided.Stored(t.Context()); err != nil || len(left) > 0 {
+			if left, err := c.Records.Stored(t.Context()); err != nil || len(left) > 0 {
 				t.Errorf("remaining bucket records: %+v, %v", left, err)
 			}
 		})

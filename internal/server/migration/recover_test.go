@@ -103,7 +103,7 @@ func TestStaleReplicaIsNotRecovered(t *testing.T) {
 		}
 		newer := servertest.MustPause(t, c, box.ID)
 		servertest.Disconnect(t, c, c.Node, 10*time.Second, others[:]...)
-		if err := errors.Join(c.Decided.CreateReplica(t.Context(), stale), c.Cluster.ReloadReplica(t.Context(), box.ID)); err != nil {
+		if err := errors.Join(c.Records.CreateReplica(t.Context(), stale), c.Cluster.ReloadReplica(t.Context(), box.ID)); err != nil {
 			t.Fatal(err)
 		}
 		servertest.Disconnect(t, c, c.Node, 30*time.Second, others[:]...)
@@ -126,14 +126,14 @@ func TestResumeDeletesLateReplicaRecord(t *testing.T) {
 		box := servertest.MustPause(t, c, servertest.MustCreate(t, c, servertest.MinuteRequest()).ID)
 		holder := servertest.NewNode("bbbbbb")
 		c.Join(t, holder)
-		c.Decided.FailWrites(errdefs.Unavailablef("timeout"), false)
+		c.Records.FailWrites("replicas/", false)
 		heartbeats(t, c, 3*time.Second, c.Node, holder)
-		c.Decided.FailWrites(nil, false)
+		c.Records.Heal()
 		if !slices.Contains(holder.Replicas(), box.Checkpoint) {
 			t.Fatal("the checkpoint was not copied")
 		}
 		late := types.Replica{ID: box.ID, Home: box.NodeID, Generation: box.Generation, Checkpoint: box.Checkpoint, Holders: []types.NodeID{holder.ID}}
-		if err := c.Decided.CreateReplica(t.Context(), late); err != nil {
+		if err := c.Records.CreateReplica(t.Context(), late); err != nil {
 			t.Fatal(err)
 		}
 		if _, _, err := c.Sandboxes.Connect(t.Context(), box.ID, servertest.HourConnect()); err != nil || len(records(t, c)) != 0 {

@@ -13,6 +13,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/server/nodes"
 	"github.com/cloister-dev/cloister/internal/server/sandboxes"
 	"github.com/cloister-dev/cloister/internal/server/servertest"
+	"github.com/cloister-dev/cloister/internal/server/store"
 	"github.com/cloister-dev/cloister/internal/server/volumes"
 )
 
@@ -67,7 +68,7 @@ func (n noVolumes) PutVolume(ctx context.Context, req *agentv1.PutVolumeRequest)
 
 // slowSettings is a store that responds a second late to the next write of node settings.
 type slowSettings struct {
-	*servertest.Records
+	*store.Store
 	slow atomic.Bool
 }
 
@@ -75,14 +76,14 @@ func (s *slowSettings) UpdateNodeSettings(ctx context.Context, id types.NodeID, 
 	if s.slow.Swap(false) {
 		defer servertest.Sleep(time.Second)
 	}
-	return s.Records.UpdateNodeSettings(ctx, id, change)
+	return s.Store.UpdateNodeSettings(ctx, id, change)
 }
 
 // TestUncordonAsDrainEnds uncordons a node while the server records the end of its drain.
 func TestUncordonAsDrainEnds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := servertest.NewCluster(t, nil)
-		settings := &slowSettings{Records: c.Records}
+		settings := &slowSettings{Store: c.Records.Store}
 		c.Restart(t, func(cfg *server.Config) { cfg.Settings = settings })
 		c.Join(t, c.Node)
 		c.Join(t, servertest.NewNode("bbbbbb"))

@@ -18,6 +18,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/server/projects"
 	"github.com/cloister-dev/cloister/internal/server/routing"
 	"github.com/cloister-dev/cloister/internal/server/sandboxes"
+	"github.com/cloister-dev/cloister/internal/server/store"
 	"github.com/cloister-dev/cloister/internal/server/templates"
 	"github.com/cloister-dev/cloister/internal/server/vms"
 	"github.com/cloister-dev/cloister/internal/server/volumes"
@@ -42,8 +43,8 @@ type Config struct {
 	Services *projects.Services
 	// EgressCA returns the certificate that sandboxes with header injection must trust.
 	EgressCA func(context.Context) (string, error)
-	// Levels is nil on a standalone node.
-	Levels LevelRecords
+	// Store is nil on a standalone node.
+	Store *store.Store
 }
 
 // Manager manages the nodes of a cluster. It is safe for concurrent use.
@@ -63,7 +64,7 @@ type Manager struct {
 	records  NodeRecords
 	settings SettingsRecords
 	policies PolicyRecords
-	levels   LevelRecords
+	store    *store.Store
 	drains   *drains
 	egressCA func(context.Context) (string, error)
 	// registering is held for reading during a registration.
@@ -77,7 +78,7 @@ func New(ctx context.Context, cfg Config) (*Manager, error) {
 	ns := &Manager{
 		cluster: cfg.Cluster, templates: cfg.Templates, presence: cfg.Liveness, members: cfg.Membership, routing: cfg.Routing, sandboxes: cfg.Sandboxes,
 		migration: cfg.Migration, volumes: cfg.Volumes, networks: cfg.Networks, vms: cfg.VMs, records: cfg.Records, settings: cfg.Settings, policies: cfg.Policies, drains: newDrains(),
-		egressCA: cfg.EgressCA, services: cfg.Services, levels: cfg.Levels,
+		egressCA: cfg.EgressCA, services: cfg.Services, store: cfg.Store,
 	}
 	return ns, errors.Join(ns.loadPolicy(ctx), ns.loadLevel(ctx))
 }

@@ -153,11 +153,11 @@ func TestReports(t *testing.T) {
 		t.Errorf("bad id: %v", err)
 	}
 	servertest.MustCreate(t, c, servertest.MinuteRequest())
-	c.Records.FailHistory(errors.New("disk full"))
+	c.History.Fail(errors.New("disk full"))
 	if err := c.Report(t, c.Node, false); connect.CodeOf(err) != connect.CodeUnavailable {
 		t.Errorf("report whose events cannot be stored: %v", err)
 	}
-	c.Records.FailHistory(nil)
+	c.History.Fail(nil)
 	for range 2 { // a duplicate report is harmless
 		if err := c.Report(t, c.Node, true); err != nil {
 			t.Fatal(err)

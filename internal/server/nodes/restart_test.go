@@ -29,10 +29,9 @@ type leasedCluster struct {
 
 func newLeasedCluster(t *testing.T) *leasedCluster {
 	t.Helper()
-	leases := servertest.NewPresences()
 	c := &leasedCluster{configure: func(cfg *server.Config) {
 		servertest.DefaultLimits(cfg)
-		cfg.Presences = leases
+		servertest.WithLeases(cfg)
 		cfg.StorageClasses = []types.StorageClass{
 			{Name: "safe", Driver: types.StorageBucket}, {Name: "nfs", Driver: types.StorageNFS, Parameters: map[string]string{"server": "nfs.test", "path": "/data"}},
 		}

@@ -10,18 +10,12 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/types"
 )
 
-// LevelRecords stores the level of the cluster's last finished upgrade.
-type LevelRecords interface {
-	FinishedLevel(ctx context.Context) (types.Level, error)
-	SetFinishedLevel(ctx context.Context, l types.Level) error
-}
-
 // loadLevel reads the finished level. A cluster without nodes has no data of older releases, and starts at the newest level.
 func (ns *Manager) loadLevel(ctx context.Context) error {
-	if ns.levels == nil {
+	if ns.store == nil {
 		return nil
 	}
-	finished, err := ns.levels.FinishedLevel(ctx)
+	finished, err := ns.store.FinishedLevel(ctx)
 	if err != nil {
 		return fmt.Errorf("read the level of the last upgrade: %w", err)
 	}
@@ -41,18 +35,18 @@ func (ns *Manager) checkVersion(n *types.Node) error {
 
 // UpgradePending reports whether the cluster still writes only checkpoints that an older release can read.
 func (ns *Manager) UpgradePending() bool {
-	return ns.levels != nil && !ns.cluster.Allows(types.FeatureIncrementalCheckpoints)
+	return ns.store != nil && !ns.cluster.Allows(types.FeatureIncrementalCheckpoints)
 }
 
 // FinishUpgrade enables the features that rule out a return to an older release. It returns ErrConflict while a node lacks them.
 func (ns *Manager) FinishUpgrade(ctx context.Context) error {
-	if ns.levels == nil || ns.cluster.Level() >= types.ClusterLevel {
+	if ns.store == nil || ns.cluster.Level() >= types.ClusterLevel {
 		return nil
 	}
 	if old := ns.cluster.Nodes.Below(types.ClusterLevel); len(old) > 0 {
 		return errdefs.Conflictf("first upgrade or remove the nodes that run a version before %s: %.500s", types.ClusterRelease, strings.Join(old, ", "))
 	}
-	if err := ns.levels.SetFinishedLevel(ctx, types.ClusterLevel); err != nil {
+	if err := ns.store.SetFinishedLevel(ctx, types.ClusterLevel); err != nil {
 		return fmt.Errorf("store the level of the upgrade: %w", err)
 	}
 	ns.cluster.SetFinished(types.ClusterLevel)

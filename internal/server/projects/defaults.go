@@ -3,7 +3,6 @@ package projects
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"fmt"
 	"strings"
 	"time"
@@ -80,19 +79,11 @@ func assign[T any](field, value *T) {
 }
 
 func (ps *Manager) loadDefaults(ctx context.Context) error {
-	if ps.defaults == nil {
+	if ps.records == nil {
 		return nil
 	}
-	all, err := ps.defaults.List(ctx)
-	if err != nil {
-		return fmt.Errorf("read the defaults of projects: %w", err)
-	}
-	for name, text := range all {
-		var d types.SandboxDefaults
-		if err := json.Unmarshal(text, &d); err != nil {
-			return fmt.Errorf("read the defaults of project %s: %w", name, err)
-		}
-		ps.cluster.Defaults.Set(types.ParseProject(name), d)
+	all := ps.cluster.Defaults.All()
+	for name, d := range all {
 		ps.Services.set(types.ParseProject(name), d.Services)
 	}
 	if len(all) > 0 || len(ps.cluster.Nodes.List(time.Now())) > 0 {
@@ -141,16 +132,9 @@ func (ps *Manager) storeDefaults(ctx context.Context, p types.Project, d types.S
 	if d == ps.cluster.Defaults.Of(p) {
 		return nil
 	}
-	text, err := json.Marshal(d)
-	if d == (types.SandboxDefaults{}) {
-		err = ps.defaults.Delete(ctx, p.String())
-	} else if err == nil {
-		err = ps.defaults.Put(ctx, p.String(), text)
-	}
-	if err != nil {
+	if err := ps.cluster.Defaults.Set(ctx, p, d); err != nil {
 		return fmt.Errorf("store the defaults of project %s: %w", p, err)
 	}
-	ps.cluster.Defaults.Set(p, d)
 	ps.Services.set(p, d.Services)
 	return nil
 }

@@ -6,6 +6,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/server/projects"
 	"github.com/cloister-dev/cloister/internal/server/servertest"
+	"github.com/cloister-dev/cloister/internal/server/store/storetest"
 )
 
 func TestOnlyNewProjectsDropSecretBuildVariables(t *testing.T) {
@@ -30,6 +31,6 @@ func TestOnlyNewProjectsDropSecretBuildVariables(t *testing.T) {
 		t.Error("the project was created twice")
 	}
 	want("evals", types.BuildEnvAll)
-	c.Records = servertest.NewRecords()
+	c.Records = storetest.Open(t)
 	want("default", types.BuildEnvNonSecret)
 }

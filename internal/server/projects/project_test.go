@@ -142,6 +142,7 @@ func TestKeyDescendantsAcrossProjects(t *testing.T) {
 		}
 		return k.ID
 	}
+	c.AddProjects(t, "course", "lab")
 	first := key("")
 	course := key("course", first)
 	second := key("course", first, course)

@@ -19,29 +19,18 @@ import (
 	"github.com/cloister-dev/cloister/internal/server/iam/apikeys"
 	"github.com/cloister-dev/cloister/internal/server/iam/users"
 	"github.com/cloister-dev/cloister/internal/server/networks"
+	"github.com/cloister-dev/cloister/internal/server/store"
 	"github.com/cloister-dev/cloister/internal/server/templates"
 	"github.com/cloister-dev/cloister/internal/server/vms"
 	"github.com/cloister-dev/cloister/internal/server/vms/vmimages"
 	"github.com/cloister-dev/cloister/internal/server/volumes"
 )
 
-// Records stores all projects except "default". DeleteProject deletes a project only if empty returns nil, and may call it more than once.
-type Records interface {
-	CreateProject(ctx context.Context, p types.ProjectRecord) error
-	Projects(ctx context.Context) ([]types.ProjectRecord, error)
-	Project(ctx context.Context, p types.Project) (types.ProjectRecord, error)
-	DeleteProject(ctx context.Context, p types.Project, empty func(context.Context) error) error
-	// ProjectQuotas returns the stored quotas, including that of "default". A quota is deleted with its project.
-	ProjectQuotas(ctx context.Context) (map[types.Project]types.Quota, error)
-	PutProjectQuota(ctx context.Context, p types.Project, q types.Quota) error
-}
-
 // Manager manages the projects of a cluster. It is safe for concurrent use.
 type Manager struct {
 	Services *Services
 
-	records   Records
-	defaults  cluster.Documents
+	records   *store.Store
 	usage     UsageRecords
 	cluster   *cluster.Cluster
 	templates *templates.Manager
@@ -51,14 +40,10 @@ type Manager struct {
 	networks  *networks.Manager
 	vms       *vms.Manager
 	images    *vmimages.Manager
-	workshops workshops
 	// changing is held while a quota is stored, so that the stored and the enforced quota agree.
 	changing sync.Mutex
 	sampler  sampler
 }
-
-// workshops lists the workshop records of all projects.
-type workshops interface{ Workshops() []types.Workshop }
 
 // Config holds the dependencies of the project manager.
 type Config struct {
@@ -67,12 +52,8 @@ type Config struct {
 	Networks *networks.Manager
 	VMs      *vms.Manager
 	Images   *vmimages.Manager
-	// Workshops may be nil.
-	Workshops workshops
 	// Records is nil on a node, which then assumes that every project exists and cannot change any.
-	Records Records
-	// Defaults stores the defaults of projects. It is nil on a node.
-	Defaults cluster.Documents
+	Records *store.Store
 	// Usage may be nil, which disables the usage history.
 	Usage    UsageRecords
 	Reserved Reserved
@@ -80,7 +61,7 @@ type Config struct {
 
 // New returns the project manager of a cluster.
 func New(cl *cluster.Cluster, cat *templates.Manager, disks *volumes.Manager, keys *apikeys.Manager, cfg Config) *Manager {
-	return &Manager{Services: newServices(cl, cfg.Reserved), records: cfg.Records, defaults: cfg.Defaults, usage: cfg.Usage, cluster: cl, templates: cat, volumes: disks, keys: keys, users: cfg.Users, networks: cfg.Networks, vms: cfg.VMs, images: cfg.Images, workshops: cfg.Workshops}
+	return &Manager{Services: newServices(cl, cfg.Reserved), records: cfg.Records, usage: cfg.Usage, cluster: cl, templates: cat, volumes: disks, keys: keys, users: cfg.Users, networks: cfg.Networks, vms: cfg.VMs, images: cfg.Images}
 }
 
 // Project is a project record with its resource counts and quota.
@@ -233,8 +214,8 @@ func (ps *Manager) holdings(ctx context.Context) (map[types.Project]Counts, erro
 		h.Images++
 		out[im.Project] = h
 	}
-	if ps.workshops != nil {
-		for _, w := range ps.workshops.Workshops() {
+	if ps.records != nil {
+		for _, w := range ps.records.Workshops() {
 			h := out[w.Project]
 			h.Workshops++
 			out[w.Project] = h

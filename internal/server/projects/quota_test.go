@@ -324,9 +324,9 @@ func TestUsageIsStored(t *testing.T) {
 		servertest.Run(t, c)
 		servertest.Sleep(time.Until(time.Now().Truncate(time.Minute).Add(time.Minute + time.Second)))
 		servertest.MustCreate(t, c, sandboxes.CreateRequest{Timeout: time.Hour})
-		c.Records.FailHistory(servertest.ErrInternal)
+		c.History.Fail(servertest.ErrInternal)
 		servertest.Sleep(time.Minute)
-		c.Records.FailHistory(nil)
+		c.History.Fail(nil)
 		servertest.Sleep(time.Minute)
 		all, err := c.Projects.Usage(t.Context(), types.UsageStep, time.Time{}, time.Time{})
 		sum := types.Usage{}

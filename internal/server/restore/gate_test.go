@@ -38,7 +38,7 @@ func TestNodeDeletionsPassTheGate(t *testing.T) {
 func TestNoCollectorBypassesTheGate(t *testing.T) {
 	(&sourcetest.Rule{
 		Dirs:   []string{"server", "daemon/backup"},
-		Calls:  `^(os\.Remove|cluster\.Confirmed|[\w.]+\.(RemoveMachine|To\.remove)|[\w.]*(?i:records|documents|bindings|replicas|intents|stored?|bucket)\.(Delete|Remove))\w*\(`,
+		Calls:  `^(os\.Remove|cluster\.Confirmed|[\w.]+\.(DeleteRecord|RemoveMachine|To\.remove)|[\w.]*(?i:records|placements|stored?|bucket)\.(Delete|Remove))\w*\(`,
 		Unless: `^[\w.]+\.MayDelete\(`, Exceptions: "testdata/ungated.txt", Advice: "check Cluster.MayDelete first",
 	}).Check(t)
 }

@@ -24,11 +24,13 @@ import (
 	"github.com/cloister-dev/cloister/internal/lib/retry"
 	"github.com/cloister-dev/cloister/internal/server/ceiling"
 	"github.com/cloister-dev/cloister/internal/server/cluster"
+	"github.com/cloister-dev/cloister/internal/server/documents"
 	"github.com/cloister-dev/cloister/internal/server/migration"
 	"github.com/cloister-dev/cloister/internal/server/networks"
 	"github.com/cloister-dev/cloister/internal/server/projects"
 	"github.com/cloister-dev/cloister/internal/server/sandboxes"
 	"github.com/cloister-dev/cloister/internal/server/secrets"
+	"github.com/cloister-dev/cloister/internal/server/store"
 	"github.com/cloister-dev/cloister/internal/server/templates"
 	"github.com/cloister-dev/cloister/internal/server/vms"
 	"github.com/cloister-dev/cloister/internal/server/vms/vmimages"
@@ -66,7 +68,7 @@ func IsPending(dir string) bool {
 type Config struct {
 	// Dir is the server's directory. It is empty on a node.
 	Dir       string
-	Documents cluster.Documents
+	Store     *store.Store
 	Cluster   *cluster.Cluster
 	Templates *templates.Manager
 	Sandboxes *sandboxes.Manager
@@ -85,6 +87,8 @@ type Config struct {
 type Manager struct {
 	cfg    Config
 	marker marker
+	// stored has the marker file while a restore is pending.
+	stored documents.Collection[string, []byte]
 	// mu serializes Adopt and Finish, so that an adopted snapshot is not swept. It is held during their I/O.
 	mu sync.Mutex
 }
@@ -95,14 +99,13 @@ func New(ctx context.Context, cfg Config) (*Manager, error) {
 	if cfg.Dir == "" {
 		return m, nil
 	}
+	if err := m.stored.Load(ctx, cfg.Store, "restore"); err != nil {
+		return nil, fmt.Errorf("check for a pending restore: %w", err)
+	}
 	if err := m.storeMarker(ctx); err != nil {
 		return nil, fmt.Errorf("store the pending restore: %w", err)
 	}
-	stored, err := cfg.Documents.List(ctx)
-	if err != nil {
-		return nil, fmt.Errorf("check for a pending restore: %w", err)
-	}
-	text, pending := stored[markerFile]
+	text, pending := m.stored.Get(markerFile)
 	_ = json.Unmarshal(text, &m.marker) // the time is then unknown
 	cfg.Cluster.BackupCreatedAt = m.marker.BackupCreatedAt
 	cfg.Cluster.Restoring.Store(pending)
@@ -116,7 +119,7 @@ func (m *Manager) storeMarker(ctx context.Context) error {
 		return nil
 	}
 	if err == nil {
-		err = m.cfg.Documents.Put(ctx, markerFile, text)
+		err = m.stored.Put(ctx, markerFile, text)
 	}
 	if err != nil {
 		return err
@@ -183,7 +186,7 @@ func (m *Manager) Finish(ctx context.Context, force bool) error {
 	if err := m.cfg.Migration.AdoptMoved(ctx, ""); err != nil { // before an older replica can be recovered
 		return fmt.Errorf("finish the restore: %w", err)
 	}
-	if err := m.cfg.Documents.Delete(ctx, markerFile); err != nil {
+	if err := m.stored.DeleteRecord(ctx, markerFile); err != nil {
 		return fmt.Errorf("finish the restore: %w", err)
 	}
 	m.cfg.Cluster.Restoring.Store(false)

@@ -150,7 +150,7 @@ func TestOldReplicaDoesNotDuplicateASandbox(t *testing.T) {
 		f := newFixture(t)
 		box, record := f.pausedWithReplica()
 		_, _, err := f.Sandboxes.Connect(t.Context(), box.ID, servertest.HourConnect())
-		f.check(errors.Join(err, f.Decided.CreateReplica(t.Context(), record)))
+		f.check(errors.Join(err, f.Records.CreateReplica(t.Context(), record)))
 		f.restore(f.b)
 		f.wait(5*time.Minute, f.b)
 		if got := f.b.Has(box.ID); got != agentv1.State_STATE_UNSPECIFIED {
@@ -183,7 +183,7 @@ func TestNewerReplicaStaysUntilConfirmed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFixture(t)
 		_, record := f.pausedWithReplica()
-		f.check(f.Decided.RemoveReplica(t.Context(), record))
+		f.check(f.Records.RemoveReplica(t.Context(), record))
 		f.restore(f.b)
 		f.wait(5*time.Minute, f.b)
 		f.wantDifferences("node aaaaaa", "replica "+record.Checkpoint)
@@ -199,7 +199,7 @@ func TestAdoptRecoversASandboxPausedAfterTheBackup(t *testing.T) {
 		f := newFixture(t)
 		ctx := t.Context()
 		box, record := f.pausedWithReplica()
-		f.check(f.Decided.RemoveReplica(ctx, record))
+		f.check(f.Records.RemoveReplica(ctx, record))
 		f.restore(f.b)
 		f.wait(time.Minute, f.b)
 		req := restore.AdoptRequest{ID: record.Checkpoint}
@@ -239,7 +239,7 @@ func TestSandboxMovedAfterTheBackup(t *testing.T) {
 		f.check(err)
 		f.wait(3*time.Second, f.a, f.b, f.c)
 		f.stop()
-		f.check(errors.Join(f.Decided.ChangePlacement(ctx, box.ID, func(*types.Placement) bool { return false }), f.Decided.CreateReplica(ctx, record)))
+		f.check(errors.Join(f.Records.ChangePlacement(ctx, box.ID, func(*types.Placement) bool { return false }), f.Records.CreateReplica(ctx, record)))
 		f.restore(f.a, f.b, f.c)
 		f.wait(20*time.Second, f.a, f.b, f.c)
 		f.check(f.Restore.Finish(ctx, true))
@@ -329,7 +329,7 @@ func (f *fixture) movedFromALostNode(resumed bool) types.SandboxID {
 	if f.stop(); !resumed {
 		servertest.MustPause(f.t, f.Cluster, box.ID)
 	}
-	f.check(errors.Join(f.Decided.ChangePlacement(ctx, box.ID, func(*types.Placement) bool { return false }), f.Decided.CreateReplica(ctx, record)))
+	f.check(errors.Join(f.Records.ChangePlacement(ctx, box.ID, func(*types.Placement) bool { return false }), f.Records.CreateReplica(ctx, record)))
 	f.restore(f.b, f.c)
 	f.wait(20*time.Second, f.b, f.c)
 	return box.ID

@@ -51,7 +51,7 @@ func (m *Manager) save(ctx context.Context) error {
 	unsaved := maps.Clone(m.unsaved)
 	m.mu.Unlock()
 	for key, at := range unsaved {
-		if err := m.cfg.Records.Put(ctx, key, at.AppendFormat(nil, time.RFC3339Nano)); err != nil {
+		if err := m.uses.Put(ctx, key, at); err != nil {
 			return err
 		}
 		m.mu.Lock()
@@ -64,11 +64,8 @@ func (m *Manager) save(ctx context.Context) error {
 }
 
 func (m *Manager) collect(ctx context.Context) error {
-	m.mu.Lock()
-	own := len(m.own) > 0
-	m.mu.Unlock()
 	switch cl := m.cfg.Cluster; {
-	case !cl.Defaults.HasRetention() && !own:
+	case !cl.Defaults.HasRetention() && len(m.own.All()) == 0:
 	case cl.Restoring.Load():
 		m.record(keyRestore, collectInterval)
 	case !cl.UsageIncomplete():
@@ -114,10 +111,10 @@ func (m *Manager) inUse(ctx context.Context) (map[types.TemplateID]bool, error) 
 			busy[e.Sandbox.TemplateID] = true
 		}
 	}
-	if m.cfg.Workshops == nil {
+	if m.cfg.Store == nil {
 		return busy, nil
 	}
-	for _, w := range m.cfg.Workshops.Workshops() {
+	for _, w := range m.cfg.Store.Workshops() {
 		if w.Template == "" {
 			continue
 		}
@@ -131,9 +128,7 @@ func (m *Manager) inUse(ctx context.Context) (map[types.TemplateID]bool, error) 
 }
 
 func (m *Manager) collectTemplates(ctx context.Context) error {
-	m.mu.Lock()
-	stale, now := maps.Clone(m.used), time.Now()
-	m.mu.Unlock()
+	stale, now := m.uses.All(), time.Now()
 	delete(stale, keyRestore)
 	complete := !m.cfg.Cluster.Nodes.HasUnseen()
 	all, listErr := m.cfg.Templates.Select(ctx, templates.All())
@@ -151,12 +146,9 @@ func (m *Manager) collectTemplates(ctx context.Context) error {
 		}
 	}
 	for key := range stale {
-		if err := m.cfg.Records.Delete(ctx, key); unlessChanged(err) != nil {
+		if err := m.uses.DeleteRecord(ctx, key); unlessChanged(err) != nil {
 			return err
 		}
-		m.mu.Lock()
-		delete(m.used, key)
-		m.mu.Unlock()
 	}
 	return err
 }

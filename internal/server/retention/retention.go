@@ -8,7 +8,7 @@ package retention
 
 import (
 	"context"
-	"fmt"
+	"errors"
 	"slices"
 	"sync"
 	"time"
@@ -16,7 +16,9 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/server/cluster"
+	"github.com/cloister-dev/cloister/internal/server/documents"
 	"github.com/cloister-dev/cloister/internal/server/sandboxes"
+	"github.com/cloister-dev/cloister/internal/server/store"
 	"github.com/cloister-dev/cloister/internal/server/templates"
 )
 
@@ -35,44 +37,44 @@ type Config struct {
 	Cluster   *cluster.Cluster
 	Templates *templates.Manager
 	Sandboxes *sandboxes.Manager
-	// Records and OwnPeriods are nil on a node, which has no rules.
-	Records, OwnPeriods cluster.Documents
-	// Workshops may be nil.
-	Workshops interface{ Workshops() []types.Workshop }
+	// Store is nil on a node, which has no rules.
+	Store *store.Store
 }
 
 // Manager applies the retention rules of all projects.
 type Manager struct {
 	cfg  Config
 	wake chan struct{}
+	// uses has the last uses by template ID.
+	uses documents.Collection[string, time.Time]
+	own  documents.Collection[types.SandboxID, ownPeriod]
 
 	mu sync.Mutex
-	// used has the last uses by template ID, and unsaved has those that are not stored yet.
-	used, unsaved map[string]time.Time
+	// unsaved has the uses that are not stored yet.
+	unsaved map[string]time.Time
 	// deleting is the template that can no longer be used.
 	deleting types.TemplateID
-	own      map[types.SandboxID]ownPeriod
 }
 
-// New loads the stored uses.
+// New loads the stored uses and periods.
 func New(ctx context.Context, cfg Config) (*Manager, error) {
-	m := &Manager{cfg: cfg, wake: make(chan struct{}, 1), used: map[string]time.Time{}, unsaved: map[string]time.Time{}, own: map[types.SandboxID]ownPeriod{}}
-	if cfg.Records == nil {
-		return m, nil
-	}
-	all, err := cfg.Records.List(ctx)
-	if err != nil {
-		return nil, fmt.Errorf("read the last uses of templates: %w", err)
-	}
-	for key, text := range all {
-		if m.used[key], err = time.Parse(time.RFC3339Nano, string(text)); err != nil {
-			return nil, fmt.Errorf("read the last use of template %s: %w", key, err)
-		}
+	m := &Manager{cfg: cfg, wake: make(chan struct{}, 1), unsaved: map[string]time.Time{}}
+	if err := errors.Join(m.uses.Load(ctx, cfg.Store, "template-uses"), m.own.Load(ctx, cfg.Store, "sandbox-retention")); err != nil {
+		return nil, err
 	}
 	if cfg.Cluster.Restoring.Load() {
 		m.record(keyRestore, 0)
 	}
-	return m, m.loadOwnPeriods(ctx)
+	return m, nil
+}
+
+// lastUse requires mu.
+func (m *Manager) lastUse(key string) time.Time {
+	at, unsaved := m.unsaved[key]
+	if !unsaved {
+		at, _ = m.uses.Get(key)
+	}
+	return at
 }
 
 // SandboxDeleteAt returns when a sandbox is deleted unless it is resumed, or the zero time.
@@ -80,19 +82,20 @@ func (m *Manager) SandboxDeleteAt(b *types.Sandbox) time.Time {
 	if b.State != types.StatePaused {
 		return time.Time{}
 	}
-	paused := m.cfg.Cluster.PausedAt(b)
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	return m.sandboxDeleteAt(b, paused)
+	own, _ := m.own.Get(b.ID)
+	return m.sandboxDeleteAt(b, own)
 }
 
-// sandboxDeleteAt returns the earlier of the dates from the project's rule and the sandbox's own period. It requires mu.
-func (m *Manager) sandboxDeleteAt(b *types.Sandbox, paused time.Time) time.Time {
+// sandboxDeleteAt returns the earlier of the dates from the project's rule and the sandbox's own period.
+func (m *Manager) sandboxDeleteAt(b *types.Sandbox, own ownPeriod) time.Time {
 	if b.State != types.StatePaused || b.Interrupted || b.Metadata[types.KeyWorkshop] != "" {
 		return time.Time{}
 	}
+	paused := m.cfg.Cluster.PausedAt(b)
+	m.mu.Lock()
+	defer m.mu.Unlock()
 	at := m.deleteAt(m.cfg.Cluster.Defaults.Of(b.Project).Retention.Paused, paused)
-	if own := m.own[b.ID]; own.Period > 0 {
+	if own.Period > 0 {
 		uses := append(m.commonUses(own.Period), own.Since, paused)
 		if ownAt := slices.MaxFunc(uses, time.Time.Compare).Add(own.Period).UTC(); at.IsZero() || ownAt.Before(at) {
 			return ownAt
@@ -110,7 +113,7 @@ func (m *Manager) TemplateDeleteAt(t *types.Template) time.Time {
 
 // templateDeleteAt requires mu.
 func (m *Manager) templateDeleteAt(t *types.Template) time.Time {
-	uses := []time.Time{t.UpdatedAt, m.used[string(t.ID)]}
+	uses := []time.Time{t.UpdatedAt, m.lastUse(string(t.ID))}
 	for i := range t.Builds {
 		b := &t.Builds[i]
 		if b.State == types.BuildBuilding {
@@ -128,7 +131,7 @@ func (m *Manager) deleteAt(rule types.RetentionRule, uses ...time.Time) time.Tim
 
 // commonUses returns the times that count as a use of everything with the given period. It requires mu.
 func (m *Manager) commonUses(period time.Duration) []time.Time {
-	return []time.Time{m.used[keyRestore], m.cfg.Cluster.Started.Add(min(0, startGrace-period))}
+	return []time.Time{m.lastUse(keyRestore), m.cfg.Cluster.Started.Add(min(0, startGrace-period))}
 }
 
 func (m *Manager) ruleOf(t *types.Template) types.RetentionRule {
@@ -158,8 +161,8 @@ func (m *Manager) Use(t *types.Template) error {
 func (m *Manager) record(key string, rounding time.Duration) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if now := time.Now().UTC(); now.After(m.used[key]) {
-		m.used[key], m.unsaved[key] = now.Add(rounding), now.Add(rounding)
+	if now := time.Now().UTC(); now.After(m.lastUse(key)) {
+		m.unsaved[key] = now.Add(rounding)
 		select {
 		case m.wake <- struct{}{}:
 		default:

@@ -2,9 +2,7 @@ package retention
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
-	"maps"
 	"time"
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
@@ -20,31 +18,15 @@ type ownPeriod struct {
 	Since time.Time `json:"since"`
 }
 
-func (m *Manager) loadOwnPeriods(ctx context.Context) error {
-	all, err := m.cfg.OwnPeriods.List(ctx)
-	if err != nil {
-		return fmt.Errorf("read the retention periods of sandboxes: %w", err)
-	}
-	for id, text := range all {
-		var own ownPeriod
-		if err := json.Unmarshal(text, &own); err != nil {
-			return fmt.Errorf("read the retention period of sandbox %s: %w", id, err)
-		}
-		m.own[types.SandboxID(id)] = own
-	}
-	return nil
-}
-
 // SandboxPeriod returns a sandbox's own period, or 0.
 func (m *Manager) SandboxPeriod(id types.SandboxID) time.Duration {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	return m.own[id].Period
+	own, _ := m.own.Get(id)
+	return own.Period
 }
 
 // CheckSandboxPeriods reports whether sandboxes can have their own periods. Errors: ErrUnsupported on a node.
 func (m *Manager) CheckSandboxPeriods() error {
-	if m.cfg.OwnPeriods == nil {
+	if m.cfg.Store == nil {
 		return errdefs.Unsupportedf("only the cluster's server stores the retention periods of sandboxes: send the request to it")
 	}
 	return nil
@@ -69,20 +51,11 @@ func (m *Manager) SetSandboxPeriod(ctx context.Context, id types.SandboxID, peri
 		return err
 	}
 	defer release()
-	own := ownPeriod{Period: period, Since: time.Now().UTC()}
-	text, err := json.Marshal(own)
-	if err == nil {
-		err = m.cfg.OwnPeriods.Put(ctx, string(id), text)
-	}
-	if err != nil {
+	before, _ := m.own.Get(id)
+	if err := m.own.Put(ctx, id, ownPeriod{Period: period, Since: time.Now().UTC()}); err != nil {
 		return fmt.Errorf("store the retention period of sandbox %s: %w", id, err)
 	}
-	box, _ := m.cfg.Cluster.Index.Get(id)
-	paused := m.cfg.Cluster.PausedAt(&box)
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	due := isDue(m.sandboxDeleteAt(&box, paused), time.Now()) // the collector may have decided already
-	if m.own[id] = own; due {
+	if box, _ := m.cfg.Cluster.Index.Get(id); isDue(m.sandboxDeleteAt(&box, before), time.Now()) { // the collector may have decided already
 		return errdefs.Conflictf("the retention period of sandbox %s has ended, so it may be deleted", id)
 	}
 	return nil
@@ -90,9 +63,7 @@ func (m *Manager) SetSandboxPeriod(ctx context.Context, id types.SandboxID, peri
 
 // forgetOwnPeriods deletes the periods of the sandboxes that no longer exist.
 func (m *Manager) forgetOwnPeriods(ctx context.Context) error {
-	m.mu.Lock()
-	all := maps.Clone(m.own)
-	m.mu.Unlock()
+	all := m.own.All()
 	if len(all) == 0 || m.cfg.Cluster.Nodes.HasUnseen() {
 		return nil
 	}
@@ -105,12 +76,9 @@ func (m *Manager) forgetOwnPeriods(ctx context.Context) error {
 		if err := m.cfg.Cluster.MayDelete(ctx); err != nil {
 			return err
 		}
-		if err := m.cfg.OwnPeriods.Delete(ctx, string(id)); unlessChanged(err) != nil {
+		if err := m.own.DeleteRecord(ctx, id); unlessChanged(err) != nil {
 			return err
 		}
-		m.mu.Lock()
-		delete(m.own, id)
-		m.mu.Unlock()
 	}
 	return nil
 }

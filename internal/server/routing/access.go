@@ -9,7 +9,7 @@ import (
 // tokenSecret returns the secret that a sandbox's client tokens derive from. If the sandbox has no separate agent token, that is the secret
 // that all nodes know.
 func (rt *Router) tokenSecret(box *types.Sandbox) []byte {
-	if secret := rt.rotations.secretOf(box.ID); secret != nil {
+	if secret, rotated := rt.rotations.Get(box.ID); rotated {
 		return secret
 	}
 	if box.AgentToken == "" {
@@ -36,7 +36,8 @@ func (rt *Router) AgentToken(box types.Sandbox) string {
 
 // exchangesTokens reports whether a sandbox's clients have other tokens than its guest agent.
 func (rt *Router) exchangesTokens(box *types.Sandbox) bool {
-	return box.AgentToken != "" || rt.rotations.secretOf(box.ID) != nil
+	_, rotated := rt.rotations.Get(box.ID)
+	return box.AgentToken != "" || rotated
 }
 
 // TrafficToken returns the unbound token that a sandbox's ports require, or "" if they are open.

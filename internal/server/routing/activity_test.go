@@ -9,7 +9,6 @@ import (
 
 	"github.com/cloister-dev/cloister/internal/core/types"
 	proxyv1 "github.com/cloister-dev/cloister/internal/rpc/gen/proxy/v1"
-	"github.com/cloister-dev/cloister/internal/server"
 	"github.com/cloister-dev/cloister/internal/server/servertest"
 )
 
@@ -20,8 +19,7 @@ func used(id types.SandboxID, open int32, at time.Time) *proxyv1.Activity {
 // TestActivity checks the activity of sandboxes, and when it is complete.
 func TestActivity(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		there := servertest.NewPresences()
-		c := servertest.NewCluster(t, func(cfg *server.Config) { cfg.Presences = there }).Server
+		c := servertest.NewCluster(t, servertest.WithLeases).Server
 		expect := func(when string, id types.SandboxID, wantOpen int, wantComplete bool) {
 			t.Helper()
 			if open, _, complete := c.Routing.Activity(id); open != wantOpen || complete != wantComplete {

@@ -19,7 +19,7 @@ import (
 func TestListedProxies(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := servertest.NewCluster(t, func(cfg *server.Config) {
-			cfg.Presences, cfg.DialedProxies = servertest.NewPresences(), []string{"edge-1:3005"}
+			cfg.Presences, cfg.DialedProxies = cfg.Store.MemberRecords, []string{"edge-1:3005"}
 		}).Server
 		servertest.RunServer(t, c)
 		expect := func(when, state string, wantOpen int, wantComplete bool) {
@@ -60,7 +60,7 @@ func TestListedProxies(t *testing.T) {
 func TestDeadListedProxyIsNotAwaitedForever(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := servertest.NewCluster(t, func(cfg *server.Config) {
-			cfg.Presences, cfg.DialedProxies = servertest.NewPresences(), []string{"edge-1:3005"}
+			cfg.Presences, cfg.DialedProxies = cfg.Store.MemberRecords, []string{"edge-1:3005"}
 		}).Server
 		servertest.RunServer(t, c)
 		for _, when := range []string{"never reached", "died with an open request", "died again"} {

@@ -48,8 +48,7 @@ func onlyProxy(t *testing.T, c *server.Server) routing.Proxy {
 // TestProxies follows one proxy from startup to shutdown.
 func TestProxies(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		there := servertest.NewPresences()
-		cluster := servertest.NewCluster(t, func(cfg *server.Config) { cfg.Presences = there })
+		cluster := servertest.NewCluster(t, servertest.WithLeases)
 		c := cluster.Server
 		stop := servertest.RunServer(t, c)
 		started, sequence := time.Now(), int64(0)
@@ -95,7 +94,7 @@ func TestProxies(t *testing.T) {
 		state("without reports", routing.ProxySilent)
 		tell(func(r *proxyv1.ReportRequest) { r.Full = true })
 		stop() // the record stays for the next server
-		cluster.Restart(t, func(cfg *server.Config) { cfg.Presences = there })
+		cluster.Restart(t, servertest.WithLeases)
 		c = cluster.Server
 		stop = servertest.RunServer(t, c)
 		state("after the server started again", routing.ProxySilent)

@@ -5,54 +5,18 @@ import (
 	"crypto/rand"
 	"fmt"
 	"log/slog"
-	"sync"
 	"time"
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/lib/retry"
 	"github.com/cloister-dev/cloister/internal/server/cluster"
+	"github.com/cloister-dev/cloister/internal/server/store"
 )
 
-// rotations has a secret for each sandbox or VM whose tokens were rotated. Only servers know it, so a rotation needs neither the guest nor its node.
-type rotations struct {
-	records cluster.Documents
-	// writing is held across a write to records.
-	writing sync.Mutex
-	secrets sync.Map // types.SandboxID to []byte
-}
-
-// secretOf returns nil if the sandbox has its first tokens.
-func (r *rotations) secretOf(id types.SandboxID) []byte {
-	found, _ := r.secrets.Load(id)
-	secret, _ := found.([]byte)
-	return secret
-}
-
-func (r *rotations) replace(ctx context.Context, id types.SandboxID) error {
-	r.writing.Lock()
-	defer r.writing.Unlock()
-	secret := []byte(rand.Text())
-	if err := r.records.Put(ctx, string(id), secret); err != nil {
-		return fmt.Errorf("rotate the tokens of %s: %w", id, err)
-	}
-	r.secrets.Store(id, secret)
-	return nil
-}
-
-// Load reads the secrets of rotated tokens.
-func (rt *Router) Load(ctx context.Context) error {
-	if rt.rotations.records == nil {
-		return nil
-	}
-	all, err := rt.rotations.records.List(ctx)
-	if err != nil {
-		return fmt.Errorf("read the secrets of rotated tokens: %w", err)
-	}
-	for id, secret := range all {
-		rt.rotations.secrets.Store(types.SandboxID(id), secret)
-	}
-	return nil
+// Load reads the secrets of rotated tokens. st is nil on a node.
+func (rt *Router) Load(ctx context.Context, st *store.Store) error {
+	return rt.rotations.Load(ctx, st, "token-secrets")
 }
 
 // RotateTokens invalidates all client tokens of a sandbox, and the URLs that they have signed.
@@ -73,15 +37,15 @@ func (rt *Router) RotateVMTokens(ctx context.Context, v *types.VM) error {
 
 func (rt *Router) rotate(ctx context.Context, box *types.Sandbox, e cluster.Event) error {
 	switch outdated := rt.ProxiesLacking(types.FeatureOwnTokens); {
-	case rt.rotations.records == nil:
+	case !rt.rotations.IsPersistent():
 		return errdefs.Unsupportedf("tokens are managed by the cluster: send the request to the server")
 	case !box.Secure && !box.Ports.Closed:
 		return errdefs.Conflictf("sandbox %s was created without tokens", box.ID)
 	case len(outdated) > 0:
 		return errdefs.Unsupportedf("proxy %s runs a version without token rotation: upgrade it", outdated[0])
 	}
-	if err := rt.rotations.replace(context.WithoutCancel(ctx), box.ID); err != nil {
-		return err
+	if err := rt.rotations.Put(context.WithoutCancel(ctx), box.ID, []byte(rand.Text())); err != nil {
+		return fmt.Errorf("rotate the tokens of %s: %w", box.ID, err)
 	}
 	rt.cluster.Routes.TokensChanged(box.ID)
 	e.NodeID, e.Project = box.NodeID, box.Project
@@ -92,8 +56,8 @@ func (rt *Router) rotate(ctx context.Context, box *types.Sandbox, e cluster.Even
 // Rotated returns the sandboxes and VMs whose tokens were rotated. Some may have ended.
 func (rt *Router) Rotated() map[string]bool {
 	all := map[string]bool{}
-	for id := range rt.rotations.secrets.Range {
-		all[fmt.Sprint(id)] = true
+	for id := range rt.rotations.All() {
+		all[string(id)] = true
 	}
 	return all
 }
@@ -104,16 +68,14 @@ func (rt *Router) Run(ctx context.Context) {
 	for gone := map[types.SandboxID]bool(nil); retry.Wait(ctx, interval); {
 		before := gone
 		gone = make(map[types.SandboxID]bool)
-		for key := range rt.rotations.secrets.Range {
-			id, _ := key.(types.SandboxID)
+		for id := range rt.rotations.All() {
 			if gone[id] = rt.cluster.IsGone(id); !gone[id] || !before[id] || rt.cluster.MayDelete(ctx) != nil {
 				continue
 			}
-			if err := rt.rotations.records.Delete(ctx, string(id)); err != nil {
+			if err := rt.rotations.DeleteRecord(ctx, id); err != nil {
 				rt.cluster.Log.LogAttrs(ctx, slog.LevelWarn, "token secret not deleted, retrying", cluster.ErrAttr(err))
 				break
 			}
-			rt.rotations.secrets.Delete(id)
 		}
 	}
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/server/cluster"
+	"github.com/cloister-dev/cloister/internal/server/documents"
 	"github.com/cloister-dev/cloister/internal/server/liveness"
 	"github.com/cloister-dev/cloister/internal/server/membership"
 )
@@ -22,8 +23,6 @@ type Config struct {
 	DialedProxies []string
 	// Holders checks the keys that tokens are bound to.
 	Holders holderChecker
-	// Rotations stores the secrets of rotated tokens. It is nil on a node.
-	Rotations cluster.Documents
 	// OnListeners receives the ports of a proxy's daemon, and none when it leaves. It may be nil.
 	OnListeners func(proxy string, listeners []string)
 }
@@ -41,8 +40,9 @@ type Router struct {
 	signatures   *signatureCache
 	holders      holderChecker
 	issued       issuedTokens
-	rotations    rotations
-	onListeners  func(proxy string, listeners []string)
+	// rotations has a secret for each sandbox or VM whose tokens were rotated. Only servers know it, so a rotation needs neither the guest nor its node.
+	rotations   documents.Collection[types.SandboxID, []byte]
+	onListeners func(proxy string, listeners []string)
 	// snapshots caches the full table for proxies that need a snapshot.
 	snapshots snapshotCache
 }
@@ -51,7 +51,7 @@ type Router struct {
 func New(cl *cluster.Cluster, there *liveness.Tracker, members *membership.Manager, cfg Config) *Router {
 	return &Router{
 		cluster: cl, presence: there, members: members, Secret: cfg.Secret, clientSecret: cfg.ClientSecret, signatures: newSignatureCache(), onListeners: cfg.OnListeners,
-		Usage: newActivity(time.Now(), !there.IsPersistent(), cfg.DialedProxies), holders: cfg.Holders, rotations: rotations{records: cfg.Rotations},
+		Usage: newActivity(time.Now(), !there.IsPersistent(), cfg.DialedProxies), holders: cfg.Holders,
 	}
 }
 

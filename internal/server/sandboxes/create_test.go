@@ -1,11 +1,13 @@
 package sandboxes_test
 
 import (
+	"context"
 	"errors"
 	"slices"
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -15,8 +17,10 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/rpc/wire"
+	"github.com/cloister-dev/cloister/internal/server"
 	"github.com/cloister-dev/cloister/internal/server/sandboxes"
 	"github.com/cloister-dev/cloister/internal/server/servertest"
+	"github.com/cloister-dev/cloister/internal/server/store"
 )
 
 func TestCreate(t *testing.T) {
@@ -92,8 +96,20 @@ func TestCreateRejectsInvalidRequests(t *testing.T) {
 	}
 }
 
+// countedReads counts the reads of single templates.
+type countedReads struct {
+	*store.Store
+	n atomic.Int64
+}
+
+func (r *countedReads) Template(ctx context.Context, ref string) (types.Template, error) {
+	r.n.Add(1)
+	return r.Store.Template(ctx, ref)
+}
+
 func TestCreateByIDAndTag(t *testing.T) {
-	c := servertest.NewCluster(t, nil)
+	reads := &countedReads{}
+	c := servertest.NewCluster(t, func(cfg *server.Config) { reads.Store, cfg.Templates = cfg.Store, reads })
 	for _, ref := range []string{"base", "BASE", "base:default", string(servertest.BaseID)} {
 		req := servertest.MinuteRequest()
 		req.Template = ref
@@ -101,11 +117,11 @@ func TestCreateByIDAndTag(t *testing.T) {
 			t.Errorf("%s gave %+v", ref, box)
 		}
 	}
-	before := c.Records.TemplateReads()
+	before := reads.n.Load()
 	for range 100 {
 		servertest.MustCreate(t, c, servertest.MinuteRequest())
 	}
-	if n := c.Records.TemplateReads() - before; n > 2 {
+	if n := reads.n.Load() - before; n > 2 {
 		t.Errorf("100 creates read the template %d times", n)
 	}
 }

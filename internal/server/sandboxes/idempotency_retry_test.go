@@ -12,21 +12,18 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/server"
 	"github.com/cloister-dev/cloister/internal/server/servertest"
+	"github.com/cloister-dev/cloister/internal/server/store"
 )
 
 // resultDroppingPins records the node but never the result, like a server that crashed in between.
-type resultDroppingPins struct{ *servertest.Decided }
+type resultDroppingPins struct{ *store.Store }
 
 func (f resultDroppingPins) ChangePin(ctx context.Context, from, to types.Pin) error {
 	to.Answer = ""
-	return f.Decided.ChangePin(ctx, from, to)
+	return f.Store.ChangePin(ctx, from, to)
 }
 
-func dropPinResults(cfg *server.Config) {
-	if d, ok := cfg.Pins.(*servertest.Decided); ok {
-		cfg.Pins = resultDroppingPins{d}
-	}
-}
+func dropPinResults(cfg *server.Config) { cfg.Pins = resultDroppingPins{cfg.Store} }
 
 // TestIdempotencyKeyOfALostNode retries a request with an unknown outcome while its node is suspect, down and removed.
 func TestIdempotencyKeyOfALostNode(t *testing.T) {

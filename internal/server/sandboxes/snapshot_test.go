@@ -14,6 +14,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/server"
 	"github.com/cloister-dev/cloister/internal/server/sandboxes"
 	"github.com/cloister-dev/cloister/internal/server/servertest"
+	"github.com/cloister-dev/cloister/internal/server/store"
 	"github.com/cloister-dev/cloister/internal/server/templates"
 )
 
@@ -96,7 +97,7 @@ func TestSnapshotRejectsInvalidRequests(t *testing.T) {
 }
 
 // noTemplates is a store that rejects new templates.
-type noTemplates struct{ *servertest.Records }
+type noTemplates struct{ *store.Store }
 
 func (noTemplates) CreateTemplate(context.Context, types.Template) error {
 	return errdefs.Unavailablef("the store is away")
@@ -105,7 +106,7 @@ func (noTemplates) CreateTemplate(context.Context, types.Template) error {
 // TestSnapshotWithoutRecord checks that a snapshot's checkpoint is deleted if its record cannot be stored.
 func TestSnapshotWithoutRecord(t *testing.T) {
 	c := servertest.NewCluster(t, nil)
-	c.Restart(t, func(cfg *server.Config) { cfg.Templates = noTemplates{c.Records} })
+	c.Restart(t, func(cfg *server.Config) { cfg.Templates = noTemplates{c.Records.Store} })
 	c.Join(t, c.Node)
 	box := servertest.MustCreate(t, c, servertest.MinuteRequest())
 	if _, err := c.Sandboxes.CreateSnapshot(t.Context(), box.ID, sandboxes.SnapshotRequest{}); !errors.Is(err, errdefs.ErrUnavailable) {
@@ -117,15 +118,15 @@ func TestSnapshotWithoutRecord(t *testing.T) {
 }
 
 // stalledTemplates commits new templates, and then reports a timeout.
-type stalledTemplates struct{ *servertest.Records }
+type stalledTemplates struct{ *store.Store }
 
 func (r stalledTemplates) CreateTemplate(ctx context.Context, t types.Template) error {
-	return errors.Join(r.Records.CreateTemplate(ctx, t), servertest.ErrStoreTimeout)
+	return errors.Join(r.Store.CreateTemplate(ctx, t), servertest.ErrStoreTimeout)
 }
 
 func TestSnapshotWithUnconfirmedRecord(t *testing.T) {
 	c := servertest.NewCluster(t, nil)
-	c.Restart(t, func(cfg *server.Config) { cfg.Templates = stalledTemplates{c.Records} })
+	c.Restart(t, func(cfg *server.Config) { cfg.Templates = stalledTemplates{c.Records.Store} })
 	c.Join(t, c.Node)
 	box := servertest.MustCreate(t, c, servertest.MinuteRequest())
 	if _, err := c.Sandboxes.CreateSnapshot(t.Context(), box.ID, sandboxes.SnapshotRequest{}); !errors.Is(err, errdefs.ErrUnavailable) {

@@ -32,10 +32,8 @@ func (r *record) checkLogin() error {
 
 // RegistryLogin returns a project's most recently stored credentials for a canonical registry, or empty strings.
 func (m *Manager) RegistryLogin(p types.Project, registry string) (username, password string) {
-	m.mu.RLock()
-	defer m.mu.RUnlock()
 	var newest record
-	for _, r := range m.byName[p] {
+	for _, r := range m.records.Select(func(r record) bool { return r.Project == p }) {
 		if host, err := imagename.ParseRegistry(r.Metadata[KeyRegistry]); err == nil && host == registry && r.UpdatedAt.After(newest.UpdatedAt) {
 			newest = r
 		}

@@ -7,7 +7,6 @@ import (
 	"cmp"
 	"context"
 	"crypto/rand"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"maps"
@@ -18,13 +17,14 @@ import (
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
-	"github.com/cloister-dev/cloister/internal/server/cluster"
+	"github.com/cloister-dev/cloister/internal/server/documents"
+	"github.com/cloister-dev/cloister/internal/server/store"
 )
 
 // Config has the dependencies of a Manager.
 type Config struct {
-	// Records is nil on a node, which then has no secrets.
-	Records cluster.Documents
+	// Store is nil on a node, which then has no secrets.
+	Store *store.Store
 	// Limit is the maximum number of secrets per project.
 	Limit int
 	// CheckProject returns ErrNotFound for a project that does not exist.
@@ -38,56 +38,35 @@ type Manager struct {
 	cfg Config
 
 	writeMu sync.Mutex
-
-	mu     sync.RWMutex
-	byName map[types.Project]map[string]record
+	// records are named by Project.NameKey.
+	records documents.Collection[string, record]
 }
 
 // New returns a Manager with the stored secrets.
 func New(ctx context.Context, cfg Config) (*Manager, error) {
-	m := &Manager{cfg: cfg, byName: make(map[types.Project]map[string]record)}
-	if cfg.Records == nil {
-		return m, nil
-	}
-	all, err := cfg.Records.List(ctx)
-	if err != nil {
-		return nil, fmt.Errorf("read secrets: %w", err)
-	}
-	for name, content := range all {
-		var r record
-		if err := json.Unmarshal(content, &r); err != nil {
-			return nil, fmt.Errorf("decode secret %s: %w", name, err)
-		}
-		m.cache(&r)
-	}
-	return m, nil
+	m := &Manager{cfg: cfg}
+	return m, m.records.Load(ctx, cfg.Store, "secrets")
 }
 
 // List returns the secrets, in order of project and name.
 func (m *Manager) List(ctx context.Context) []Secret {
 	var out []Secret
-	m.mu.RLock()
-	for p, records := range m.byName {
-		if types.ScopeOf(ctx).Sees(p) {
-			for _, r := range records {
-				out = append(out, r.Secret)
-			}
-		}
+	scope := types.ScopeOf(ctx)
+	for _, r := range m.records.Select(func(r record) bool { return scope.Sees(r.Project) }) {
+		out = append(out, r.Secret)
 	}
-	m.mu.RUnlock()
 	slices.SortFunc(out, func(a, b Secret) int { return cmp.Or(cmp.Compare(a.Project, b.Project), cmp.Compare(a.Name, b.Name)) })
 	return out
 }
 
 // Get returns a secret by name or ID. Errors: ErrNotFound.
 func (m *Manager) Get(ctx context.Context, ref string) (Secret, error) {
-	m.mu.RLock()
-	defer m.mu.RUnlock()
-	name := strings.ToLower(ref)
-	for _, r := range m.byName[types.ScopeOf(ctx).Project()] {
-		if r.ID == ref || r.Name == name {
-			return r.Secret, nil
-		}
+	p := types.ScopeOf(ctx).Project()
+	if r, ok := m.records.Get(p.NameKey(strings.ToLower(ref))); ok {
+		return r.Secret, nil
+	}
+	if found := m.records.Select(func(r record) bool { return r.ID == ref && r.Project == p }); len(found) > 0 {
+		return found[0].Secret, nil
 	}
 	return Secret{}, notFound(ref)
 }
@@ -96,9 +75,7 @@ func notFound(ref string) error { return errdefs.NotFoundf("secret %.140q does n
 
 // Value returns a secret's value for requests to the hosts of a canonical pattern. Errors: ErrNotFound; ErrDenied if it is bound to others.
 func (m *Manager) Value(p types.Project, name, pattern string) (string, error) {
-	m.mu.RLock()
-	r, ok := m.byName[p][name]
-	m.mu.RUnlock()
+	r, ok := m.records.Get(p.NameKey(name))
 	if !ok {
 		return "", notFound(name)
 	}
@@ -191,7 +168,7 @@ func (m *Manager) Purge(ctx context.Context, p types.Project) error {
 
 // write runs one change at a time, and announces it.
 func (m *Manager) write(ctx context.Context, change func() (Secret, error)) (Secret, error) {
-	if m.cfg.Records == nil {
+	if m.cfg.Store == nil {
 		return Secret{}, errdefs.Unsupportedf("only a server stores secrets: send the request to the server")
 	}
 	m.writeMu.Lock()
@@ -208,32 +185,15 @@ func (m *Manager) put(ctx context.Context, r *record) error {
 	if err := r.check(); err != nil {
 		return err
 	}
-	content, err := json.Marshal(r)
-	if err == nil {
-		err = m.cfg.Records.Put(ctx, r.Project.NameKey(r.Name), content)
-	}
-	if err != nil {
+	if err := m.records.Put(ctx, r.Project.NameKey(r.Name), *r); err != nil {
 		return fmt.Errorf("store secret %s: %w", r.Name, err)
 	}
-	m.cache(r)
 	return nil
 }
 
-func (m *Manager) cache(r *record) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	if m.byName[r.Project] == nil {
-		m.byName[r.Project] = make(map[string]record)
-	}
-	m.byName[r.Project][r.Name] = *r
-}
-
 func (m *Manager) remove(ctx context.Context, s *Secret) error {
-	if err := m.cfg.Records.Delete(ctx, s.Project.NameKey(s.Name)); err != nil {
+	if err := m.records.DeleteRecord(ctx, s.Project.NameKey(s.Name)); err != nil {
 		return fmt.Errorf("delete secret %s: %w", s.Name, err)
 	}
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	delete(m.byName[s.Project], s.Name)
 	return nil
 }

@@ -55,6 +55,9 @@ func Disconnect(t *testing.T, c *Cluster, n *Node, d time.Duration, others ...*N
 // DefaultLimits restores the default limits, including the heartbeat timeouts that NewCluster disables.
 func DefaultLimits(cfg *server.Config) { cfg.Limits = cluster.Limits{} }
 
+// WithLeases stores the presence of nodes and proxies, as a real server does. The server must then run.
+func WithLeases(cfg *server.Config) { cfg.Presences = cfg.Store.MemberRecords }
+
 // RunServer runs a server's background loops until stop is called or the test ends. It requires a synctest bubble.
 func RunServer(t *testing.T, c *server.Server) (stop func()) {
 	t.Helper()

@@ -16,6 +16,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/cloister-dev/cloister/internal/core/auth"
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
 	agentv1 "github.com/cloister-dev/cloister/internal/rpc/gen/agent/v1"
@@ -26,6 +27,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/server/cluster"
 	"github.com/cloister-dev/cloister/internal/server/iam/apikeys"
 	"github.com/cloister-dev/cloister/internal/server/membership"
+	"github.com/cloister-dev/cloister/internal/server/store/storetest"
 	"github.com/cloister-dev/cloister/internal/server/webhook"
 )
 
@@ -36,11 +38,11 @@ const (
 	BaseID     = types.TemplateID("base0template0id0000")
 )
 
-// Cluster is a server over fakes.
+// Cluster is a server with fake nodes.
 type Cluster struct {
 	*server.Server
-	Records *Records
-	Decided *Decided
+	Records *storetest.Store
+	History *History
 	Agents  *Agents
 	Node    *Node
 	// Ahead is how far the clocks in node reports are ahead of the server's.
@@ -55,7 +57,7 @@ type Cluster struct {
 func NewCluster(tb testing.TB, change func(*server.Config)) *Cluster {
 	tb.Helper()
 	c := &Cluster{
-		Records: NewRecords(), Decided: NewDecided(), Agents: &Agents{nodes: make(map[types.NodeID]agentv1connect.AgentServiceClient)},
+		Records: storetest.Open(tb), History: &History{}, Agents: &Agents{nodes: make(map[types.NodeID]agentv1connect.AgentServiceClient)},
 		Node: NewNode("aaaaaa"), epochs: make(map[types.NodeID]int64), acked: make(map[types.NodeID]int64),
 	}
 	c.uploads = tb.TempDir()
@@ -79,11 +81,12 @@ func NewCluster(tb testing.TB, change func(*server.Config)) *Cluster {
 // Restart replaces the server with a new one over the same records. Nodes must join again.
 func (c *Cluster) Restart(tb testing.TB, change func(*server.Config)) {
 	tb.Helper()
+	st := c.Records.Store
 	cfg := server.Config{
-		Agents: c.Agents, Templates: c.Records, Nodes: c.Records, Settings: c.Records, Policies: c.Records, Secrets: c.Records, Keys: c.Records, History: c.Records,
-		Placements: c.Decided, Replicas: c.Decided, Intents: c.Decided, Pins: c.Decided, Stored: c.Decided, Projects: c.Records, Volumes: c.Records, Networks: c.Records, Workshops: c.Records, NetworkRange: netip.MustParsePrefix("10.176.0.0/12"), Users: c.Records, Usage: c.Records,
+		Store: st, Templates: st, Nodes: st, Settings: st, Policies: st, Pins: st, Secrets: st, Keys: c.Keys(),
+		Agents: c.Agents, History: c.History, Usage: c.History, NetworkRange: netip.MustParsePrefix("10.176.0.0/12"),
 		Log: slog.New(slog.DiscardHandler), Random: rand.NewPCG(1, 2), UploadDir: c.uploads, Webhooks: webhook.Dir(filepath.Join(c.uploads, "webhooks")),
-		Documents: c.Records.Documents, Lookup: lookup,
+		ImageDir: filepath.Join(c.uploads, "images"), Lookup: lookup,
 		// Fake nodes report only when a test tells them to, so disable the heartbeat timeouts.
 		Limits: cluster.Limits{SuspectAfter: 24 * time.Hour, DownAfter: 48 * time.Hour},
 		About:  cluster.About{Version: "test", APIURL: "http://api.test", ProxyURL: "http://proxy.test"},
@@ -174,6 +177,9 @@ func (c *Cluster) ReportChanges(tb testing.TB, n *Node, changes []*nodev1.Change
 	return err
 }
 
+// Keys returns the store's API keys.
+func (c *Cluster) Keys() apikeys.Keyring { return apikeys.Keyring{Store: c.Records.Store} }
+
 // Key creates an API key with all permissions.
 func (c *Cluster) Key(tb testing.TB) string {
 	tb.Helper()
@@ -186,23 +192,41 @@ func (c *Cluster) KeyAs(tb testing.TB, role types.KeyRole) string {
 	return c.KeyIn(tb, "", role)
 }
 
+// AddProjects stores the projects that do not exist yet.
+func (c *Cluster) AddProjects(tb testing.TB, projects ...types.Project) {
+	tb.Helper()
+	for _, p := range projects {
+		if err := c.Records.CreateProject(tb.Context(), types.ProjectRecord{Name: p}); err != nil && !errors.Is(err, errdefs.ErrConflict) {
+			tb.Fatal(err)
+		}
+	}
+}
+
 // KeyIn creates an API key in a project, and the project if necessary.
 func (c *Cluster) KeyIn(tb testing.TB, p types.Project, role types.KeyRole) string {
 	tb.Helper()
-	if err := c.Records.CreateProject(tb.Context(), types.ProjectRecord{Name: p}); err != nil && !errors.Is(err, errdefs.ErrConflict) {
-		tb.Fatal(err)
-	}
-	_, secret, err := c.Records.CreateKey(tb.Context(), apikeys.KeyRequest{Name: "test", Role: role, Project: p})
+	c.AddProjects(tb, p)
+	_, secret, err := c.Keys().CreateKey(tb.Context(), apikeys.KeyRequest{Name: "test", Role: role, Project: p})
 	if err != nil {
 		tb.Fatal(err)
 	}
 	return secret
 }
 
+// KeyID returns the ID of the key with a secret.
+func (c *Cluster) KeyID(tb testing.TB, secret string) string {
+	tb.Helper()
+	k, err := c.Records.KeyByHash(auth.Hash(secret))
+	if err != nil {
+		tb.Fatal(err)
+	}
+	return k.ID
+}
+
 // Handler returns the API over the cluster.
 func (c *Cluster) Handler() http.Handler {
 	return api.New(api.Config{
-		Server: c.Server, Auth: c.Records, Log: slog.New(slog.DiscardHandler), Metrics: prometheus.NewRegistry(),
+		Server: c.Server, Auth: c.Keys(), Log: slog.New(slog.DiscardHandler), Metrics: prometheus.NewRegistry(),
 	})
 }
 

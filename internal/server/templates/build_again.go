@@ -14,6 +14,7 @@ import (
 	agentv1 "github.com/cloister-dev/cloister/internal/rpc/gen/agent/v1"
 	"github.com/cloister-dev/cloister/internal/rpc/wire"
 	"github.com/cloister-dev/cloister/internal/server/cluster"
+	"github.com/cloister-dev/cloister/internal/server/store"
 )
 
 // Neither a node's builds nor the server's queue survive a restart. The server therefore retains the recipe of each unfinished build, and
@@ -64,15 +65,20 @@ func (s *storedRecipe) retained() *retainedRecipe {
 	}}
 }
 
+// LoadRecipes reads the recipes of unfinished builds. st is nil on a node.
+func (bd *builder) LoadRecipes(ctx context.Context, st *store.Store) error {
+	return bd.recipes.Load(ctx, st, "build-recipes")
+}
+
 // storeRecipe stores a task's recipe for the next server, unless it has credentials.
 func (bd *builder) storeRecipe(ctx context.Context, t *task) {
 	r := t.recipe
-	if bd.Recipes == nil || r == nil || r.RegistryUsername+r.RegistryPassword != "" || len(r.RunEnv)+len(r.Secrets) > 0 {
+	if r == nil || r.RegistryUsername+r.RegistryPassword != "" || len(r.RunEnv)+len(r.Secrets) > 0 {
 		return
 	}
 	text, err := json.Marshal(r.stored())
 	if err == nil && len(text) <= maxStoredRecipe {
-		err = bd.Recipes.Put(ctx, t.build, text)
+		err = bd.recipes.Put(ctx, t.build, r.stored())
 	}
 	if err != nil {
 		bd.cluster.Log.LogAttrs(ctx, slog.LevelWarn, "recipe of a build not stored", slog.String("build_id", t.build), cluster.ErrAttr(err))
@@ -80,19 +86,12 @@ func (bd *builder) storeRecipe(ctx context.Context, t *task) {
 }
 
 func (bd *builder) deleteRecipe(ctx context.Context, build string) {
-	if bd.Recipes != nil {
-		_ = bd.Recipes.Delete(ctx, build) // the next server deletes what remains
-	}
+	_ = bd.recipes.DeleteRecord(ctx, build) // the next server deletes what remains
 }
 
 // inheritedBuilds returns the builds that an earlier server has started, and deletes the recipes of all others.
 func (bd *builder) inheritedBuilds(ctx context.Context) (tasks []task, err error) {
-	var recipes map[string][]byte
-	if bd.Recipes != nil {
-		if recipes, err = bd.Recipes.List(ctx); err != nil { // first, because a recipe is stored after the start of its build
-			return nil, fmt.Errorf("read the recipes of unfinished builds: %w", err)
-		}
-	}
+	recipes := bd.recipes.All() // first, because a recipe is stored after the start of its build
 	all, err := bd.Select(ctx, With(traitUnfinished))
 	if err != nil {
 		return nil, fmt.Errorf("find unfinished builds: %w", err)
@@ -102,8 +101,8 @@ func (bd *builder) inheritedBuilds(ctx context.Context) (tasks []task, err error
 			if b.State != types.BuildBuilding {
 				continue
 			}
-			next, stored := task{template: t.ID, build: b.ID}, storedRecipe{}
-			if json.Unmarshal(recipes[b.ID], &stored) == nil {
+			next := task{template: t.ID, build: b.ID}
+			if stored, ok := recipes[b.ID]; ok {
 				next.recipe = stored.retained()
 			}
 			if delete(recipes, b.ID); !bd.Builds.get(b.ID).started { // builds of this process arrive through the queue

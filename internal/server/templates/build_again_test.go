@@ -173,6 +173,7 @@ func TestNewLeaderFetchesUploads(t *testing.T) {
 		if data, complete := c.Node.File("abc"); data != "archive" || !complete {
 			t.Errorf("the node has %q", data)
 		}
+		c.AddProjects(t, "other")
 		if _, _, err := c.Templates.BuildTemplate(types.InProject(t.Context(), "other"), spec); !errors.Is(err, errdefs.ErrInvalid) {
 			t.Errorf("build of another project: %v", err)
 		}

@@ -33,6 +33,7 @@ func TestBuildQueue(t *testing.T) {
 			}
 			return b.ID
 		}
+		c.AddProjects(t, "greedy", "second", "third")
 		greedy := make([]string, 101)
 		for i := range greedy {
 			greedy[i] = start("greedy", i, nil)
@@ -45,7 +46,9 @@ func TestBuildQueue(t *testing.T) {
 		if err := c.Templates.CancelBuild(t.Context(), greedy[1]); err != nil {
 			t.Fatal(err)
 		}
-		c.Cluster.Ceilings.Set("third", &types.EgressCeiling{})
+		if err := c.Cluster.Ceilings.Set(t.Context(), "third", &types.EgressCeiling{}); err != nil {
+			t.Fatal(err)
+		}
 		for _, id := range slices.Concat([]string{second, third, greedy[0]}, greedy[2:]) {
 			c.Node.FinishBuild(id, "sha256:1", "")
 			if b, err := c.Templates.GetBuild(t.Context(), templates.BuildQuery{ID: id}); err != nil || b.State != types.BuildReady {

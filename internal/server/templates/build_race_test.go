@@ -12,12 +12,13 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/server"
 	"github.com/cloister-dev/cloister/internal/server/servertest"
+	"github.com/cloister-dev/cloister/internal/server/store"
 	"github.com/cloister-dev/cloister/internal/server/templates"
 )
 
 // lateRecords is a store that responds a second late to the next update of a template.
 type lateRecords struct {
-	*servertest.Records
+	*store.Store
 	update atomic.Bool
 	// start makes the newest build start just before the next update.
 	start atomic.Bool
@@ -25,18 +26,18 @@ type lateRecords struct {
 
 func (r *lateRecords) UpdateTemplate(ctx context.Context, id types.TemplateID, change func(*types.Template) error) (types.Template, error) {
 	if r.start.Swap(false) {
-		_, _ = r.Records.UpdateTemplate(ctx, id, func(t *types.Template) error { t.Builds[0].State = types.BuildBuilding; return nil })
+		_, _ = r.Store.UpdateTemplate(ctx, id, func(t *types.Template) error { t.Builds[0].State = types.BuildBuilding; return nil })
 	}
 	if r.update.Swap(false) {
 		defer servertest.Sleep(time.Second)
 	}
-	return r.Records.UpdateTemplate(ctx, id, change)
+	return r.Store.UpdateTemplate(ctx, id, change)
 }
 
 func newSlowCluster(t *testing.T) (*servertest.Cluster, *lateRecords) {
 	t.Helper()
 	c := servertest.NewCluster(t, nil)
-	records := &lateRecords{Records: c.Records}
+	records := &lateRecords{Store: c.Records.Store}
 	c.Restart(t, func(cfg *server.Config) {
 		cfg.Templates = records
 		cfg.Limits.Standalone = true // no repair loop lists the templates

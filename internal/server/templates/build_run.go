@@ -18,6 +18,7 @@ import (
 	agentv1 "github.com/cloister-dev/cloister/internal/rpc/gen/agent/v1"
 	"github.com/cloister-dev/cloister/internal/rpc/wire"
 	"github.com/cloister-dev/cloister/internal/server/cluster"
+	"github.com/cloister-dev/cloister/internal/server/documents"
 )
 
 // builder runs builds on nodes and follows them to completion.
@@ -28,8 +29,8 @@ type builder struct {
 	// MakeRoom reports whether a node has the disk space for pulls, and first evicts images if evict is set. Set it before the first request.
 	// Errors: ErrExhausted if the node is under disk pressure.
 	MakeRoom func(ctx context.Context, node types.NodeID, bytes int64, evict bool) (fits bool, err error)
-	// Recipes stores the recipes of unfinished builds. It may be nil. Set it before the first request too.
-	Recipes cluster.Documents
+	// recipes has the recipes of unfinished builds, by build ID.
+	recipes documents.Collection[string, storedRecipe]
 	// requeue is Manager.startAgain.
 	requeue func(ctx context.Context, lost *task) error
 }

@@ -15,6 +15,7 @@ import (
 	nodev1 "github.com/cloister-dev/cloister/internal/rpc/gen/node/v1"
 	"github.com/cloister-dev/cloister/internal/server"
 	"github.com/cloister-dev/cloister/internal/server/servertest"
+	"github.com/cloister-dev/cloister/internal/server/store"
 	"github.com/cloister-dev/cloister/internal/server/templates"
 )
 
@@ -195,10 +196,10 @@ func TestRunFollowsBuilds(t *testing.T) {
 }
 
 // slowRecords returns a second after it has written.
-type slowRecords struct{ *servertest.Records }
+type slowRecords struct{ *store.Store }
 
 func (r slowRecords) UpdateTemplate(ctx context.Context, id types.TemplateID, change func(*types.Template) error) (types.Template, error) {
-	t, err := r.Records.UpdateTemplate(ctx, id, change)
+	t, err := r.Store.UpdateTemplate(ctx, id, change)
 	servertest.Sleep(time.Second)
 	return t, err
 }
@@ -207,7 +208,7 @@ func (r slowRecords) UpdateTemplate(ctx context.Context, id types.TemplateID, ch
 func TestBuildStartedDuringStartup(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := servertest.NewCluster(t, func(cfg *server.Config) {
-			records, _ := cfg.Templates.(*servertest.Records)
+			records, _ := cfg.Templates.(*store.Store)
 			cfg.Templates = slowRecords{records}
 		})
 		ctx, cancel := context.WithCancel(t.Context())

@@ -65,7 +65,7 @@ func TestUpgradeRepairsVersion01BuildConfig(t *testing.T) {
 		servertest.Sleep(time.Minute)
 
 		for name, want := range map[string]map[string]string{
-			"a": ofA.GetEnv(), "b": {}, "gone": {}, "steps": {"PATH": "/opt:/bin", "OWN": "1", "MODE": "one"}, "above": ofA.GetEnv(),
+			"a": ofA.GetEnv(), "b": nil, "gone": nil, "steps": {"PATH": "/opt:/bin", "OWN": "1", "MODE": "one"}, "above": ofA.GetEnv(),
 			"substitute": ofA.GetEnv(),
 		} {
 			b := newest(t, c, name)

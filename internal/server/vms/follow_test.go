@@ -12,20 +12,14 @@ import (
 	"github.com/cloister-dev/cloister/internal/rpc/gen/vm/v1/vmv1connect"
 	"github.com/cloister-dev/cloister/internal/server/cluster"
 	"github.com/cloister-dev/cloister/internal/server/quota"
+	"github.com/cloister-dev/cloister/internal/server/store/storetest"
 )
-
-// noRecords is a store without VMs. It implements only what these tests call.
-type noRecords struct{ Records }
-
-func (noRecords) VMs() []types.VM { return nil }
-
-func (noRecords) VMOf(types.VMID) (types.VM, bool) { return types.VM{}, false }
 
 // TestConcurrentPollsAndResponses applies polls of all VMs concurrently with responses about single ones.
 func TestConcurrentPollsAndResponses(t *testing.T) {
 	vs := &Manager{
 		cluster: &cluster.Cluster{Log: slog.New(slog.DiscardHandler), Quotas: quota.NewTracker()},
-		cfg:     Config{Records: noRecords{}}, nodes: map[types.NodeID]*node{},
+		cfg:     Config{Records: storetest.Open(t)}, nodes: map[types.NodeID]*node{},
 	}
 	all := &vmv1.FollowResponse{}
 	for range 50 {
@@ -51,7 +45,7 @@ func TestConcurrentPollsAndResponses(t *testing.T) {
 
 // TestQuotaCountsVMOfNewNode creates a VM in the second between a node's registration and the server's first poll of it.
 func TestQuotaCountsVMOfNewNode(t *testing.T) {
-	vs := &Manager{cluster: &cluster.Cluster{Log: slog.New(slog.DiscardHandler), Quotas: quota.NewTracker()}, cfg: Config{Records: noRecords{}}, nodes: map[types.NodeID]*node{}}
+	vs := &Manager{cluster: &cluster.Cluster{Log: slog.New(slog.DiscardHandler), Quotas: quota.NewTracker()}, cfg: Config{Records: storetest.Open(t)}, nodes: map[types.NodeID]*node{}}
 	vs.cluster.Quotas.Set("", types.Quota{DiskBytes: 1 << 30})
 	vs.applyResponse(t.Context(), "aaaaaa", &vmv1.Machine{Id: string(types.NewVMID()), DiskBytes: 64 << 20})
 	if _, used := vs.cluster.Quotas.Of(""); used.DiskBytes != 64<<20 {
@@ -65,7 +59,7 @@ func TestVMOfNewNodeIsKnown(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	vs := New(c, nil, Config{Records: noRecords{}})
+	vs := New(c, nil, Config{Records: storetest.Open(t)})
 	vs.applyResponse(t.Context(), "aaaaaa", &vmv1.Machine{Id: "vm1", MemoryBytes: 64 << 20, Status: &vmv1.Status{State: string(types.VMRunning)}})
 	if got := vs.Hosts().ByNode["aaaaaa"]; got.Count != 1 || got.Memory != 64<<20 {
 		t.Errorf("the scheduler sees %+v, want the VM", got)
@@ -100,7 +94,7 @@ func TestPollAndCommandResponsesOutOfOrder(t *testing.T) {
 			t.Fatal(err)
 		}
 		vs := New(c, nil, Config{
-			Records: noRecords{}, Service: func(types.NodeID) (vmv1connect.MachineServiceClient, bool) { return at, true },
+			Records: storetest.Open(t), Service: func(types.NodeID) (vmv1connect.MachineServiceClient, bool) { return at, true },
 		})
 		vm := func(s types.VMState) *vmv1.Machine {
 			return &vmv1.Machine{Id: "vm1", Status: &vmv1.Status{State: string(s)}}
@@ -127,24 +121,6 @@ func TestPollAndCommandResponsesOutOfOrder(t *testing.T) {
 	})
 }
 
-// memoryRecords stores VMs in memory.
-type memoryRecords struct {
-	noRecords
-	all map[types.VMID]types.VM
-}
-
-func (r memoryRecords) VMOf(id types.VMID) (types.VM, bool) {
-	v, ok := r.all[id]
-	return v, ok
-}
-
-func (r memoryRecords) UpdateVM(_ context.Context, v types.VM, change func(*types.VM) error) (types.VM, error) {
-	v = r.all[v.ID]
-	err := change(&v)
-	r.all[v.ID] = v
-	return v, err
-}
-
 // onEvent is a history that calls do for each event.
 type onEvent struct {
 	cluster.History
@@ -158,7 +134,7 @@ func (h *onEvent) Append(_ context.Context, events []cluster.Event) error {
 
 // TestResizeDuringPoll resizes a VM while the server is processing another VM of an earlier poll.
 func TestResizeDuringPoll(t *testing.T) {
-	history, records := &onEvent{}, memoryRecords{all: map[types.VMID]types.VM{}}
+	history, records := &onEvent{}, storetest.Open(t)
 	c, err := cluster.New(t.Context(), cluster.Config{Log: slog.New(slog.DiscardHandler), History: history})
 	if err != nil {
 		t.Fatal(err)
@@ -169,7 +145,9 @@ func TestResizeDuringPoll(t *testing.T) {
 	}
 	other := map[string]types.VMID{"vm1": "vm2", "vm2": "vm1"}
 	for _, id := range other {
-		records.all[id] = types.VM{ID: id, Node: "aaaaaa", CPUs: 1}
+		if err := records.CreateVM(t.Context(), types.VM{ID: id, Name: string(id), Node: "aaaaaa", CPUs: 1}); err != nil {
+			t.Fatal(err)
+		}
 	}
 	var resized types.VMID
 	history.do = func(e cluster.Event) {
@@ -181,7 +159,7 @@ func TestResizeDuringPoll(t *testing.T) {
 	for _, s := range []types.VMState{types.VMRunning, types.VMStopped} {
 		vs.applyPoll(t.Context(), "aaaaaa", &vmv1.FollowResponse{Machines: []*vmv1.Machine{vm("vm1", s, 1), vm("vm2", s, 1)}})
 	}
-	if got := records.all[resized].CPUs; got != 4 {
-		t.Errorf("the record has %d CPUs, want 4", got)
+	if got, _ := records.VMOf(resized); got.CPUs != 4 {
+		t.Errorf("the record has %d CPUs, want 4", got.CPUs)
 	}
 }

@@ -25,7 +25,7 @@ func (n slowRelease) ReleaseVolume(ctx context.Context, req *agentv1.ReleaseVolu
 // TestMoveToNodeWithOutdatedCopy moves a volume to a node while the server tells that node to set its outdated copy aside.
 func TestMoveToNodeWithOutdatedCopy(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c, _ := newStalledCluster(t)
+		c := servertest.NewCluster(t, withEmptyFiles)
 		v, other := makeVolume(t, c, volumes.Request{Name: "data"}), servertest.NewNode("bbbbbb")
 		c.Join(t, other)
 		c.Agents.Set(other.ID, slowRelease{other})
@@ -44,7 +44,7 @@ func TestMoveToNodeWithOutdatedCopy(t *testing.T) {
 
 // TestDrainSkipsVolumesThatLeft moves one volume and removes another while a drain is busy with the first.
 func TestDrainSkipsVolumesThatLeft(t *testing.T) {
-	c, _ := newStalledCluster(t)
+	c := servertest.NewCluster(t, withEmptyFiles)
 	ctx := t.Context()
 	for _, name := range []string{"first", "moved", "removed"} {
 		makeVolume(t, c, volumes.Request{Name: name})

@@ -1,10 +1,8 @@
 package volumes_test
 
 import (
-	"context"
 	"errors"
 	"net/http"
-	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -16,32 +14,6 @@ import (
 	"github.com/cloister-dev/cloister/internal/server/volumes"
 )
 
-// stalled is a store whose volume writes time out while failing is set. They are committed anyway, unless lost is set.
-type stalled struct {
-	*servertest.Records
-	failing atomic.Bool
-	lost    bool
-}
-
-func (r *stalled) CreateVolume(ctx context.Context, v types.Volume) error {
-	if err := r.Records.CreateVolume(ctx, v); err != nil || !r.failing.Load() {
-		return err
-	}
-	return servertest.ErrStoreTimeout
-}
-
-func (r *stalled) UpdateVolume(ctx context.Context, v types.Volume, change func(*types.Volume) error) (types.Volume, error) {
-	if !r.failing.Load() {
-		return r.Records.UpdateVolume(ctx, v, change)
-	}
-	if !r.lost {
-		if _, err := r.Records.UpdateVolume(ctx, v, change); err != nil {
-			return v, err
-		}
-	}
-	return v, servertest.ErrStoreTimeout
-}
-
 // emptyFiles is a file service that accepts every request.
 type emptyFiles struct{}
 
@@ -49,50 +21,45 @@ func (emptyFiles) RoundTrip(*http.Request) (*http.Response, error) {
 	return &http.Response{StatusCode: http.StatusOK, Body: http.NoBody}, nil
 }
 
-func newStalledCluster(t *testing.T) (*servertest.Cluster, *stalled) {
-	t.Helper()
-	c := servertest.NewCluster(t, nil)
-	records := &stalled{Records: c.Records}
-	c.Restart(t, func(cfg *server.Config) {
-		cfg.Volumes = records
-		cfg.NodeFiles = func(types.NodeID) (*http.Client, error) { return &http.Client{Transport: emptyFiles{}}, nil }
-	})
-	c.Join(t, c.Node)
-	return c, records
+func withEmptyFiles(cfg *server.Config) {
+	cfg.NodeFiles = func(types.NodeID) (*http.Client, error) { return &http.Client{Transport: emptyFiles{}}, nil }
 }
 
 func TestUnconfirmedWriteKeepsFilesAndQuota(t *testing.T) {
-	c, records := newStalledCluster(t)
-	records.failing.Store(true)
-	_, created := c.Volumes.Create(t.Context(), volumes.Request{Name: "new", SizeBytes: 1 << 30})
-	_, cloned := c.Volumes.Create(t.Context(), volumes.Request{Name: "clone", From: "new"})
-	_, resized := c.Volumes.Resize(t.Context(), "new", 2<<30)
-	for _, err := range []error{created, cloned, resized} {
-		if !errors.Is(err, errdefs.ErrUnavailable) {
-			t.Errorf("got %v, want the store's error", err)
+	synctest.Test(t, func(t *testing.T) {
+		c := servertest.NewCluster(t, withEmptyFiles)
+		c.Records.FailWrites("volumes/", true)
+		_, created := c.Volumes.Create(t.Context(), volumes.Request{Name: "new", SizeBytes: 1 << 30})
+		synctest.Wait() // for the store's watch
+		_, cloned := c.Volumes.Create(t.Context(), volumes.Request{Name: "clone", From: "new"})
+		_, resized := c.Volumes.Resize(t.Context(), "new", 2<<30)
+		for _, err := range []error{created, cloned, resized} {
+			if !errors.Is(err, errdefs.ErrUnavailable) {
+				t.Errorf("got %v, want the store's error", err)
+			}
 		}
-	}
-	if n := c.Node.VolumeCount(); n != 2 {
-		t.Errorf("the node has the files of %d volumes, want both that have a record", n)
-	}
-	if _, used := c.Cluster.Quotas.Of(""); used.DiskBytes != 3<<30 {
-		t.Errorf("the project uses %d GiB, want 3", used.DiskBytes>>30)
-	}
+		if n := c.Node.VolumeCount(); n != 2 {
+			t.Errorf("the node has the files of %d volumes, want both that have a record", n)
+		}
+		if _, used := c.Cluster.Quotas.Of(""); used.DiskBytes != 3<<30 {
+			t.Errorf("the project uses %d GiB, want 3", used.DiskBytes>>30)
+		}
+	})
 }
 
 func TestUnconfirmedMove(t *testing.T) {
 	for name, lost := range map[string]bool{"committed": false, "not committed": true} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				c, records := newStalledCluster(t)
+				c := servertest.NewCluster(t, withEmptyFiles)
 				v := makeVolume(t, c, volumes.Request{Name: "data"})
 				owner, other := servertest.NewNode("bbbbbb"), c.Node
 				c.Join(t, owner)
-				if records.lost = lost; lost {
+				if lost {
 					owner, other = other, owner
 				}
 				servertest.RunServer(t, c.Server)
-				records.failing.Store(true)
+				c.Records.FailWrites("volumes/", !lost)
 				if _, err := c.Volumes.Move(t.Context(), "data", ""); !errors.Is(err, errdefs.ErrUnavailable) {
 					t.Fatalf("got %v, want the store's error", err)
 				}
@@ -103,7 +70,7 @@ func TestUnconfirmedMove(t *testing.T) {
 				if _, err := c.Sandboxes.Create(t.Context(), requestWithMounts("data:/data")); !errors.Is(err, errdefs.ErrConflict) {
 					t.Errorf("mounted while the outcome was unknown: %v", err)
 				}
-				records.failing.Store(false)
+				c.Records.Heal()
 				servertest.Sleep(time.Minute)
 				if !owner.HasVolume(v.ID) || other.HasVolume(v.ID) {
 					t.Errorf("want a copy only on node %s, which the record names", owner.ID)

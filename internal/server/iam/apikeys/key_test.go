@@ -13,6 +13,7 @@ import (
 
 func TestKeys(t *testing.T) {
 	c := servertest.NewCluster(t, nil)
+	c.Key(t) // the last admin key cannot be revoked
 	k, secret, err := c.APIKeys.CreateKey(t.Context(), apikeys.KeyRequest{Name: " laptop ", Role: types.KeyAdmin})
 	if err != nil || k.Name != "laptop" || secret == "" {
 		t.Errorf("%+v, %v", k, err)

@@ -13,16 +13,8 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/lib/flight"
 	"github.com/cloister-dev/cloister/internal/server/cluster"
+	"github.com/cloister-dev/cloister/internal/server/store"
 )
-
-// Records stores user records. User and Users read memory only. UpdateUser may call change more than once, and stores nothing if it fails.
-type Records interface {
-	User(name string) (types.User, bool)
-	Users() []types.User
-	CreateUser(ctx context.Context, u types.User) error
-	UpdateUser(ctx context.Context, name string, change func(*types.User) error) (types.User, error)
-	DeleteUser(ctx context.Context, name string) error
-}
 
 // revoker revokes the sessions and credentials of a user who was removed or demoted, or who changed a password.
 type revoker interface {
@@ -33,7 +25,7 @@ type revoker interface {
 
 // Manager manages the users of a cluster. It is safe for concurrent use.
 type Manager struct {
-	records  Records
+	records  *store.Store
 	cluster  *cluster.Cluster
 	keys     revoker
 	hasher   *hasher
@@ -52,7 +44,7 @@ type Manager struct {
 
 // Config holds the dependencies of the user manager. All fields are optional. Records is nil on a node, which then has no users.
 type Config struct {
-	Records Records
+	Records *store.Store
 	// Secret derives the TOTP secrets.
 	Secret []byte
 	// Provider is the identity provider for single sign-on. Grants maps its groups to roles.

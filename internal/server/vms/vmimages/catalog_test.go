@@ -12,6 +12,7 @@ import (
 
 	"github.com/cloister-dev/cloister/internal/core/safedial"
 	"github.com/cloister-dev/cloister/internal/server/cluster"
+	"github.com/cloister-dev/cloister/internal/server/store/storetest"
 	"github.com/cloister-dev/cloister/internal/server/vms/catalog"
 )
 
@@ -38,7 +39,7 @@ func TestCatalogImagesAreVerified(t *testing.T) {
 				t.Fatalf("%+v, %v; want a list of checksums", found, err)
 			}
 			sums := fmt.Appendf(nil, "%x  %s\n", sum, path.Base(e.URL))
-			im := New(c, Config{Records: &oneImage{}, Dir: t.TempDir(), Outbound: safedial.Rules{Allowed: []string{publisher.Listener.Addr().String()}}})
+			im := New(c, Config{Records: storetest.Open(t), Dir: t.TempDir(), Outbound: safedial.Rules{Allowed: []string{publisher.Listener.Addr().String()}}})
 			if _, err := im.Create(t.Context(), Request{Name: e.Name, URL: serve(prefix, found.URL, disk), Checksums: serve(prefix, found.Checksums, sums)}); err != nil {
 				t.Fatal(err)
 			}

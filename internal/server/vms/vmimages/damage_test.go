@@ -9,11 +9,12 @@ import (
 	"testing"
 
 	"github.com/cloister-dev/cloister/internal/server/cluster"
+	"github.com/cloister-dev/cloister/internal/server/store/storetest"
 )
 
 // A power failure can truncate a file of an earlier version, and a backup can lack it.
 func TestDamagedFileIsReportedAndReplaced(t *testing.T) {
-	ctx, records := t.Context(), &oneImage{}
+	ctx, records := t.Context(), storetest.Open(t)
 	c, err := cluster.New(ctx, cluster.Config{Log: slog.New(slog.DiscardHandler), History: &onCreated{do: func() {}}})
 	if err != nil {
 		t.Fatal(err)
@@ -22,12 +23,16 @@ func TestDamagedFileIsReportedAndReplaced(t *testing.T) {
 	disk[510], disk[511] = 0x55, 0xaa
 	open := func(context.Context) (io.ReadCloser, error) { return io.NopCloser(bytes.NewReader(disk)), nil }
 	for _, damage := range []func(string) error{func(path string) error { return os.Truncate(path, 4096) }, os.Remove} {
-		records.all = nil
+		for _, old := range records.DiskImages() {
+			if err := records.DeleteDiskImage(ctx, old); err != nil {
+				t.Fatal(err)
+			}
+		}
 		if _, err := im.Create(ctx, Request{Name: "disk", Disk: &Disk{OpenGeneralized: open}}); err != nil {
 			t.Fatal(err)
 		}
 		im.imports.running.Wait()
-		path := im.path(records.all[0].Digest)
+		path := im.path(records.DiskImages()[0].Digest)
 		if stored, err := os.ReadFile(path); !bytes.Equal(stored, disk) { //nolint:gosec // a temporary file
 			t.Errorf("the new image has %d of %d bytes: %v", len(stored), len(disk), err)
 		}

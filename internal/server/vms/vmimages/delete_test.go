@@ -8,33 +8,9 @@ import (
 	"log/slog"
 	"testing"
 
-	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/server/cluster"
+	"github.com/cloister-dev/cloister/internal/server/store/storetest"
 )
-
-// oneImage is a store for one image.
-type oneImage struct{ all []types.DiskImage }
-
-func (r *oneImage) VMs() []types.VM { return nil }
-
-func (r *oneImage) DiskImages() []types.DiskImage { return r.all }
-
-func (r *oneImage) DiskImageNamed(types.Project, string) (types.DiskImage, bool) {
-	if len(r.all) == 0 {
-		return types.DiskImage{}, false
-	}
-	return r.all[0], true
-}
-
-func (r *oneImage) CreateDiskImage(_ context.Context, im types.DiskImage) error {
-	r.all = append(r.all, im)
-	return nil
-}
-
-func (r *oneImage) DeleteDiskImage(context.Context, types.DiskImage) error {
-	r.all = nil
-	return nil
-}
 
 // onCreated is a history that calls do for the event image_created.
 type onCreated struct {
@@ -56,7 +32,7 @@ func TestImageIsReadyBeforeImportReturns(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	im, deleted := New(c, Config{Records: &oneImage{}, Dir: t.TempDir()}), errors.New("the import failed")
+	im, deleted := New(c, Config{Records: storetest.Open(t), Dir: t.TempDir()}), errors.New("the import failed")
 	history.do = func() {
 		if all := im.List(ctx); len(all) != 1 || all[0].State != Ready {
 			t.Errorf("listed %+v, want one ready image", all)
