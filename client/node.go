@@ -45,6 +45,8 @@ type Node struct {
 	// Cordoned reports that the node receives no new sandboxes, in any state. CordonReason explains why.
 	Cordoned     bool   `json:"cordoned"`
 	CordonReason string `json:"cordon_reason,omitempty"`
+	// CordonOwner is "upgrade" or "kubernetes" if that has cordoned the node and will uncordon it. It is empty for an operator.
+	CordonOwner string `json:"cordon_owner,omitempty"`
 	// Failures is the decayed count of the node's recent failures.
 	Failures float64 `json:"failures,omitempty"`
 	// UsedCPU, UsedMemory and UsedDisk are the host's utilization, 0 to 1.
@@ -100,6 +102,8 @@ type UpdateNodeRequest struct {
 	// Cordoned stops or resumes the scheduling of new sandboxes on the node. Reason is shown while it is cordoned.
 	Cordoned *bool  `json:"cordoned,omitempty"`
 	Reason   string `json:"reason,omitempty"`
+	// CordonOwner sets [Node.CordonOwner]. Operators leave it empty.
+	CordonOwner string `json:"cordon_owner,omitempty"`
 }
 
 // ListNodes returns all nodes, sorted by name.
@@ -174,6 +178,8 @@ type DrainNodeRequest struct {
 	// Force kills the sandboxes that cannot move.
 	Force  bool   `json:"force,omitempty"`
 	Reason string `json:"reason,omitempty"`
+	// CordonOwner sets [Node.CordonOwner]. Operators leave it empty.
+	CordonOwner string `json:"cordon_owner,omitempty"`
 	// All also moves the VMs, and the local volumes that sandboxes mount.
 	All bool `json:"all,omitempty"`
 }

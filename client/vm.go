@@ -23,6 +23,10 @@ type VM struct {
 	State string `json:"state"`
 	// Reason explains the state.
 	Reason string `json:"reason,omitempty"`
+	// Cause is "low_disk" or "shutdown" if the VM's node has paused or stopped it for that. Later versions may add values.
+	Cause string `json:"cause,omitempty"`
+	// Interrupted means that the node will start the stopped VM again without a request.
+	Interrupted bool `json:"interrupted,omitempty"`
 	// Since is the time of the last state change.
 	Since *time.Time `json:"since,omitempty"`
 	// NodeID is the node that stores the VM's disk.

@@ -3,13 +3,13 @@ package vms
 import (
 	"context"
 	"fmt"
-	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/cloister-dev/cloister/client"
 	"github.com/cloister-dev/cloister/internal/cli/command"
+	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/lib/retry"
 	"github.com/cloister-dev/cloister/internal/rpc/clientconn"
 )
@@ -51,12 +51,15 @@ func (vc commands) withWait(c *cobra.Command) *cobra.Command {
 	return c
 }
 
-const (
-	// interruptedPrefix starts the reason of a VM that was shut down with its host. The node starts it again after the boot.
-	interruptedPrefix = "its host is shutting down"
-	// autostartTimeout limits the wait for that start, because the reason remains if a user has canceled it.
-	autostartTimeout = time.Minute
-)
+// autostartTimeout limits the wait for the start of an interrupted VM, because its node may stay evacuated.
+const autostartTimeout = time.Minute
+
+// interrupted reports whether a VM was shut down with its host, and will be started again.
+func interrupted(v *client.VM) bool {
+	s := types.VMStatus{State: types.VMState(v.State), Reason: v.Reason, Cause: types.Cause(v.Cause), Interrupted: v.Interrupted}
+	s.ConvertLegacy()
+	return s.Interrupted
+}
 
 func awaitReady(ctx context.Context, cn *clientconn.Conn, name string) error {
 	for start := time.Now(); ; {
@@ -65,7 +68,7 @@ func awaitReady(ctx context.Context, cn *clientconn.Conn, name string) error {
 		case err != nil || v.Readiness == "ready":
 			return err
 		case v.Readiness == "booting" || v.State == "creating" || v.State == "stopping":
-		case v.State == "stopped" && strings.HasPrefix(v.Reason, interruptedPrefix) && time.Since(start) < autostartTimeout:
+		case interrupted(&v) && time.Since(start) < autostartTimeout:
 		case v.Readiness == "no_agent":
 			return &command.StateError{Err: fmt.Errorf("VM %s is running, but has no guest agent: check its screen with `cloister vm vnc %s`", v.Name, v.Name)}
 		case v.State == "running":

@@ -2,12 +2,22 @@ package types
 
 import "strings"
 
-// Releases up to 0.4 have no Cause. This file derives it from their reasons, and is the only code that interprets one.
+// Sandboxes have a Cause since 0.5. VMs have one since 0.6, and cordons an owner. This file derives them from the reasons of earlier
+// releases, and is the only code that interprets a reason.
 
-// The starts of reasons that those releases interpret, so nodes must keep writing them.
+// The reasons that those releases interpret. They must be written unchanged as long as such hosts or clients are supported.
 const (
+	// ReasonFrozen and ReasonLowMemory start the reason of a sandbox.
 	ReasonFrozen    = "frozen: "
 	ReasonLowMemory = "its node is low on memory"
+
+	// ReasonVMFrozen is the whole reason of a VM. ReasonVMInterrupted starts one.
+	ReasonVMFrozen      = "its node is low on disk space, and its disk was taking more; it resumes when the node has space"
+	ReasonVMInterrupted = "its host is shutting down"
+
+	// ReasonUpgradeCordon and ReasonKubernetesCordon are the whole reason of a cordon.
+	ReasonUpgradeCordon    = "upgrade in progress"
+	ReasonKubernetesCordon = "cordoned in Kubernetes"
 )
 
 // ConvertLegacy gives a record of an earlier release its Cause. It does not change any other record.
@@ -62,4 +72,27 @@ func legacyPauseCause(reason string) Cause {
 		}
 	}
 	return CauseRequest
+}
+
+// ConvertLegacy gives a status of an earlier release its Cause. It does not change any other status.
+func (s *VMStatus) ConvertLegacy() {
+	switch {
+	case s.Cause != "":
+	case s.State == VMPaused && s.Reason == ReasonVMFrozen:
+		s.Cause = CauseLowDisk
+	case s.State == VMStopped && strings.HasPrefix(s.Reason, ReasonVMInterrupted):
+		s.Cause, s.Interrupted = CauseShutdown, true
+	}
+}
+
+// OrLegacy returns o, or the owner of a cordon for which an earlier release has stored or sent only the reason.
+func (o CordonOwner) OrLegacy(reason string) CordonOwner {
+	switch {
+	case o != "":
+	case reason == ReasonUpgradeCordon:
+		return CordonUpgrade
+	case reason == ReasonKubernetesCordon:
+		return CordonKubernetes
+	}
+	return o
 }

@@ -33,3 +33,34 @@ func TestConvertLegacy(t *testing.T) {
 		}
 	}
 }
+
+// The reasons are those that 0.5 writes.
+func TestConvertLegacyVM(t *testing.T) {
+	const frozen = "its node is low on disk space, and its disk was taking more; it resumes when the node has space"
+	const interrupted = "its host is shutting down or being evacuated, so it was turned off"
+	for _, c := range []struct {
+		old         VMStatus
+		cause       Cause
+		interrupted bool
+	}{
+		{VMStatus{State: VMPaused, Reason: frozen}, CauseLowDisk, false},
+		{VMStatus{State: VMPaused, Reason: "its disk cannot be written"}, "", false},
+		{VMStatus{State: VMStopped, Reason: interrupted}, CauseShutdown, true},
+		{VMStatus{State: VMStopped, Reason: "it was turned off"}, "", false},
+		{VMStatus{State: VMStopped, Reason: interrupted, Cause: CauseShutdown}, CauseShutdown, false}, // not of 0.5
+	} {
+		got := c.old
+		if got.ConvertLegacy(); got.Cause != c.cause || got.Interrupted != c.interrupted {
+			t.Errorf("%s with %q: cause %q, interrupted %t; want %q, %t", c.old.State, c.old.Reason, got.Cause, got.Interrupted, c.cause, c.interrupted)
+		}
+	}
+}
+
+// The reasons are those that 0.5 writes.
+func TestLegacyCordonOwner(t *testing.T) {
+	for reason, want := range map[string]CordonOwner{"upgrade in progress": CordonUpgrade, "cordoned in Kubernetes": CordonKubernetes, "new disk": "", "": ""} {
+		if got := CordonOwner("").OrLegacy(reason); got != want {
+			t.Errorf("%q: owner %q, want %q", reason, got, want)
+		}
+	}
+}

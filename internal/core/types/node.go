@@ -73,11 +73,34 @@ type NodeSettings struct {
 	// Reason is why the node is cordoned. CordonedAt is when it was last cordoned or uncordoned.
 	Reason     string    `json:"reason,omitempty"`
 	CordonedAt time.Time `json:"cordoned_at,omitzero"`
+	// CordonOwner is empty in the records of earlier releases. Read it with Owner.
+	CordonOwner CordonOwner `json:"cordon_owner,omitempty"`
 	// Drain is set from the start of a drain until the node is uncordoned. Replace the value instead of modifying it.
 	Drain *NodeDrain `json:"drain,omitempty"`
 	// Dedication is nil until the node is first dedicated. Replace the value instead of modifying it.
 	Dedication *NodeDedication `json:"dedication,omitempty"`
 }
+
+// CordonOwner is the automation that has cordoned a node, and that may uncordon it. It is empty for an operator.
+type CordonOwner string
+
+// The owners of a cordon.
+const (
+	// CordonUpgrade expires, because the command that would undo it can be killed.
+	CordonUpgrade    CordonOwner = "upgrade"
+	CordonKubernetes CordonOwner = "kubernetes"
+)
+
+// Check returns ErrInvalid for an unknown owner.
+func (o CordonOwner) Check() error {
+	if o != "" && o != CordonUpgrade && o != CordonKubernetes {
+		return errdefs.Invalidf("cordon owner %.80q: expected %s, %s or none", o, CordonUpgrade, CordonKubernetes)
+	}
+	return nil
+}
+
+// Owner returns the owner of the node's cordon.
+func (s *NodeSettings) Owner() CordonOwner { return s.CordonOwner.OrLegacy(s.Reason) }
 
 // Clone returns a copy of s with its own labels and taints.
 func (s *NodeSettings) Clone() NodeSettings {

@@ -108,6 +108,10 @@ type VMStatus struct {
 	// Reason is one human-readable sentence.
 	Reason string    `json:"reason,omitempty"`
 	Since  time.Time `json:"since"`
+	// Cause is CauseLowDisk or CauseShutdown if the node has paused or stopped the VM for that, and otherwise empty.
+	Cause Cause `json:"cause,omitempty"`
+	// Interrupted means that the node will start the stopped VM again without a request. The node derives it from its record.
+	Interrupted bool `json:"-"`
 }
 
 // VMSnapshot is a point-in-time snapshot of a VM's disk.

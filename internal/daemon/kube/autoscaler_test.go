@@ -53,8 +53,8 @@ func TestAutoscalerRemovesHost(t *testing.T) {
 		"the node is down":           {client.Node{Drain: done, State: "down"}, karpenter, deleted, noAction},
 		"drained":                    {client.Node{Drain: done}, karpenter, pinning, deleteGuard},
 		"drained node gets no guard": {client.Node{Drain: done}, karpenter, nil, noAction},
-		"taint removed":              {client.Node{Cordoned: true, CordonReason: cordonReason, Drain: moving}, plain, pinning, uncordon},
-		"host is being deleted":      {client.Node{Cordoned: true, CordonReason: cordonReason, Drain: done}, nil, nil, noAction},
+		"taint removed":              {client.Node{Cordoned: true, CordonOwner: cordonOwner, Drain: moving}, plain, pinning, uncordon},
+		"host is being deleted":      {client.Node{Cordoned: true, CordonOwner: cordonOwner, Drain: done}, nil, nil, noAction},
 		"host is gone":               {client.Node{Drain: done, State: "down"}, nil, nil, removeNode},
 		"host is gone without drain": {client.Node{State: "down"}, nil, nil, noAction},
 	} {
@@ -86,7 +86,7 @@ func TestSyncNodes(t *testing.T) {
 	}
 	close(writes)
 	for _, want := range []string{
-		`POST /v1/nodes/n1/drain {"reason":"cordoned in Kubernetes","all":true}`,
+		`POST /v1/nodes/n1/drain {"reason":"cordoned in Kubernetes","cordon_owner":"kubernetes","all":true}`,
 		`PATCH /api/v1/namespaces/ns/pods/guard-2 {"metadata":{"annotations":{"cluster-autoscaler.kubernetes.io/safe-to-evict":"true","karpenter.sh/do-not-disrupt":null}}}`,
 		"",
 	} {

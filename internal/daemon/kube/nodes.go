@@ -9,14 +9,15 @@ import (
 	"time"
 
 	"github.com/cloister-dev/cloister/client"
+	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/lib/retry"
 )
 
 // `kubectl drain` ignores the pods of a DaemonSet. Each node therefore has a guard: an ordinary pod that does not exit when it is evicted.
 // Its eviction starts the node's drain, and the controller deletes it only when the node is empty.
 
-// cordonReason marks the cordons that the controller may undo.
-const cordonReason = "cordoned in Kubernetes"
+// cordonOwner marks the cordons that the controller may undo.
+const cordonOwner = string(types.CordonKubernetes)
 
 // versionAnnotation is the version of the leader that created a guard. Guards thus get a new image only after a server has run it.
 const versionAnnotation = "cloister.dev/version"
@@ -46,7 +47,7 @@ func nextAction(n *client.Node, unschedulable bool, guard *object, version strin
 	switch {
 	case unschedulable && !n.Cordoned:
 		return cordon
-	case !unschedulable && n.Cordoned && n.CordonReason == cordonReason:
+	case !unschedulable && n.Cordoned && types.CordonOwner(n.CordonOwner).OrLegacy(n.CordonReason) == types.CordonKubernetes:
 		return uncordon
 	case evicted && !unschedulable, guard != nil && !evicted && guard.Status.Phase == "Failed":
 		return deleteGuard
@@ -96,15 +97,15 @@ func (c *Controller) apply(ctx context.Context, a action, n *client.Node, guard 
 	switch a {
 	case noAction:
 	case cordon:
-		_, err = c.Cluster.UpdateNode(ctx, n.ID, client.UpdateNodeRequest{Cordoned: new(true), Reason: cordonReason})
+		_, err = c.Cluster.UpdateNode(ctx, n.ID, client.UpdateNodeRequest{Cordoned: new(true), Reason: types.ReasonKubernetesCordon, CordonOwner: cordonOwner})
 	case uncordon:
 		_, err = c.Cluster.UpdateNode(ctx, n.ID, client.UpdateNodeRequest{Cordoned: new(false)})
 	case drain:
-		_, err = c.Cluster.DrainNode(ctx, n.ID, client.DrainNodeRequest{Reason: n.CordonReason})
+		_, err = c.Cluster.DrainNode(ctx, n.ID, client.DrainNodeRequest{Reason: n.CordonReason, CordonOwner: n.CordonOwner})
 	case drainAll:
-		req := client.DrainNodeRequest{All: true, Reason: cordonReason}
+		req := client.DrainNodeRequest{All: true, Reason: types.ReasonKubernetesCordon, CordonOwner: cordonOwner}
 		if n.Cordoned {
-			req.Reason = n.CordonReason
+			req.Reason, req.CordonOwner = n.CordonReason, n.CordonOwner
 		}
 		_, err = c.Cluster.DrainNode(ctx, n.ID, req)
 	case removeNode:

@@ -6,21 +6,18 @@ import (
 	"time"
 
 	"github.com/cloister-dev/cloister/client"
+	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/lib/retry"
-	"github.com/cloister-dev/cloister/internal/server/nodes"
 )
-
-// CordonReason marks the nodes that an upgrade has cordoned, so that the next run can uncordon them after an interruption.
-const CordonReason = nodes.UpgradeReason
 
 // createsTimeout limits the wait for a node's in-flight creates.
 const createsTimeout = 30 * time.Second
 
-// Cordon stops placement on a node, and waits for its in-flight creates. It leaves the reason of an existing cordon unchanged.
+// Cordon stops placement on a node, and waits for its in-flight creates. It leaves an existing cordon unchanged.
 func Cordon(ctx context.Context, api *client.Client, id string) error {
 	n, err := api.GetNode(ctx, id)
 	if err == nil && !n.Cordoned {
-		n, err = api.UpdateNode(ctx, id, client.UpdateNodeRequest{Cordoned: new(true), Reason: CordonReason})
+		n, err = api.UpdateNode(ctx, id, client.UpdateNodeRequest{Cordoned: new(true), Reason: types.ReasonUpgradeCordon, CordonOwner: string(types.CordonUpgrade)})
 	}
 	for end := time.Now().Add(createsTimeout); err == nil && n.Creating > 0 && time.Now().Before(end); {
 		if !retry.Wait(ctx, pollInterval) {
@@ -34,6 +31,11 @@ func Cordon(ctx context.Context, api *client.Client, id string) error {
 	return nil
 }
 
+// HasCordoned reports whether an upgrade has cordoned a node. The next run uncordons such nodes after an interruption.
+func HasCordoned(n client.Node) bool {
+	return n.Cordoned && types.CordonOwner(n.CordonOwner).OrLegacy(n.CordonReason) == types.CordonUpgrade
+}
+
 // Uncordon undoes every Cordon.
 func Uncordon(ctx context.Context, api *client.Client) error {
 	all, err := api.ListNodes(ctx)
@@ -41,7 +43,7 @@ func Uncordon(ctx context.Context, api *client.Client) error {
 		return fmt.Errorf("list the nodes: %w", err)
 	}
 	for i := range all {
-		if n := &all[i]; n.Cordoned && n.CordonReason == CordonReason {
+		if n := &all[i]; HasCordoned(*n) {
 			if _, err := api.UpdateNode(ctx, n.ID, client.UpdateNodeRequest{Cordoned: new(false)}); err != nil {
 				return fmt.Errorf("uncordon node %s: %w", n.Name, err)
 			}

@@ -146,7 +146,7 @@ func (w *worker) addServerFacts(ctx context.Context, f *installer.Facts) {
 	}
 	f.Access = w.access(ctx, own, &st)
 	nodes, _ := own.ListNodes(ctx) // the next run checks again
-	f.Cordoned = slices.ContainsFunc(nodes, func(n client.Node) bool { return n.CordonReason == upgrade.CordonReason })
+	f.Cordoned = slices.ContainsFunc(nodes, upgrade.HasCordoned)
 	all, err := own.ListMembers(ctx)
 	if err != nil {
 		return // it accepts no members yet

@@ -61,6 +61,7 @@ func (m *instance) info() Info {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	out := Info{VM: m.rec.VM, Status: m.rec.Status, MachineType: m.rec.MachineType, Snapshots: m.rec.Snapshots, Moving: m.rec.Moving, AgentToken: m.rec.AgentToken}
+	out.Status.Interrupted = m.rec.Interrupted && m.rec.Status.Cause == types.CauseShutdown
 	if m.run != nil && m.rec.Status.State == types.VMRunning {
 		out.Readiness, _ = m.run.boot.get()
 	}
@@ -333,7 +334,8 @@ func (m *instance) autoStart(ctx context.Context, why string) {
 		m.log.WarnContext(ctx, "VM not started", slog.String("vm_id", string(m.id)), slog.String("when", why), slog.Any("err", err))
 		if release, busy := m.lock(ctx); busy == nil {
 			defer release()
-			_ = m.update(func(r *record) { r.Status.Reason = fmt.Sprintf("it could not be started %s: %v", why, err) }) // the failure is logged above
+			reason := fmt.Sprintf("it could not be started %s: %v", why, err)
+			_ = m.update(func(r *record) { r.Status.Cause, r.Status.Reason = "", reason }) // the failure is logged above
 		}
 	}
 }

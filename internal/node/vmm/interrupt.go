@@ -11,12 +11,8 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/types"
 )
 
-const (
-	// interruptedPrefix starts the reason of a VM that Interrupt has stopped. `cloister vm wait` matches its first words.
-	interruptedPrefix = "its host is shutting down or being evacuated, so "
-	// forceMargin is the time that Interrupt leaves for forcing off a guest that has not shut down.
-	forceMargin = 3 * time.Second
-)
+// forceMargin is the time that Interrupt leaves for forcing off a guest that has not shut down.
+const forceMargin = 3 * time.Second
 
 // Interrupt shuts down all VMs by the deadline of ctx, and returns them. No VM starts until Continue, or until the next process has
 // recovered. Both start again those that were running.

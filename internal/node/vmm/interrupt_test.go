@@ -31,6 +31,12 @@ func TestInterrupt(t *testing.T) {
 		t.Errorf("start during the shutdown: %v", err)
 	}
 	do(t, before, stopped.ID, types.VMStop, 0)
+	all, _ := before.List()
+	for _, m := range all {
+		if s := m.Status; s.Interrupted != (m.ID == runs.ID) || (s.Cause == types.CauseShutdown) != (m.ID != off.ID) {
+			t.Errorf("VM %s: cause %q, interrupted %t", m.Name, s.Cause, s.Interrupted)
+		}
+	}
 	before.Close()
 
 	after := h.open(t)

@@ -78,6 +78,7 @@ func readRecord(dir string) (*record, error) {
 	if string(r.ID) != filepath.Base(dir) {
 		return nil, errdefs.Conflictf("%s is the record of VM %.40q", filepath.Join(dir, recordFile), r.ID)
 	}
+	r.Status.ConvertLegacy()
 	return r, nil
 }
 

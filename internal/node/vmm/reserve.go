@@ -15,15 +15,11 @@ import (
 	"github.com/cloister-dev/cloister/internal/node/pressure"
 )
 
-// frozenReason marks a VM that the node has paused for its writes. It is stored, so the next process resumes the VM too.
-const frozenReason = "its node is low on disk space, and its disk was taking more; it resumes when the node has space"
-
 // metadataBytes estimates the files of a new VM, or the tables of a snapshot.
 const metadataBytes = 1 << 20
 
-func (r *record) frozen() bool {
-	return r.Status.State == types.VMPaused && r.Status.Reason == frozenReason
-}
+// frozen reports whether the node has paused the VM for its writes.
+func (r *record) frozen() bool { return r.Status.Cause == types.CauseLowDisk }
 
 // WithClaim returns a context whose writes are admitted for a project, until release is called.
 func (ms *Manager) WithClaim(ctx context.Context, p types.Project) (inner context.Context, release func()) {
@@ -111,8 +107,10 @@ func (ms *Manager) Freeze(id types.VMID) {
 		if rec.Status.State != types.VMRunning || rec.Moving || rec.Ending != nil {
 			return nil
 		}
-		m.log.WarnContext(ctx, "VM paused", slog.String("vm_id", string(m.id)), slog.String("reason", frozenReason))
-		err := m.update(func(r *record) { r.Status = status(types.VMPaused, frozenReason) }) // first, because QEMU may respond late
+		next := status(types.VMPaused, types.ReasonVMFrozen)
+		next.Cause = types.CauseLowDisk
+		m.log.WarnContext(ctx, "VM paused", slog.String("vm_id", string(m.id)), slog.String("reason", next.Reason))
+		err := m.update(func(r *record) { r.Status = next }) // first, because QEMU may respond late
 		return errors.Join(r.client.Do(ctx, "stop", nil, nil), err)
 	})
 }
@@ -164,5 +162,5 @@ func (m *instance) whenIdle(do func(context.Context, *qemuProcess, *record) erro
 }
 
 func errFrozen(rec *record) error {
-	return errdefs.Conflictf("VM %s is paused: %s", rec.Name, frozenReason)
+	return errdefs.Conflictf("VM %s is paused: %s", rec.Name, rec.Status.Reason)
 }

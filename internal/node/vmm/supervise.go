@@ -172,7 +172,7 @@ func (m *instance) reap(ctx context.Context, r *qemuProcess) error {
 	next := status(types.VMStopped, "")
 	if why := r.exitReason.Load(); why != nil {
 		if next.Reason = *why; m.wasInterrupted() {
-			next.Reason = interruptedPrefix + next.Reason
+			next.Cause, next.Reason = types.CauseShutdown, types.ReasonVMInterrupted+" or being evacuated, so "+next.Reason
 		}
 	} else {
 		next = status(types.VMCrashed, how)

@@ -60,12 +60,16 @@ func FirstBootFromWire(w *vmv1.FirstBoot) *types.FirstBoot {
 
 // VMStatusToWire encodes a VM's status.
 func VMStatusToWire(s types.VMStatus) *vmv1.Status {
-	return &vmv1.Status{State: string(s.State), Reason: s.Reason, Since: TimeToWire(s.Since)}
+	return &vmv1.Status{State: string(s.State), Reason: s.Reason, Since: TimeToWire(s.Since), Cause: string(s.Cause), Interrupted: s.Interrupted}
 }
 
 // VMStatusFromWire is the inverse of VMStatusToWire.
 func VMStatusFromWire(w *vmv1.Status) types.VMStatus {
-	return types.VMStatus{State: types.VMState(w.GetState()), Reason: w.GetReason(), Since: TimeFromWire(w.GetSince())}
+	s := types.VMStatus{
+		State: types.VMState(w.GetState()), Reason: w.GetReason(), Since: TimeFromWire(w.GetSince()), Cause: types.Cause(w.GetCause()), Interrupted: w.GetInterrupted(),
+	}
+	s.ConvertLegacy()
+	return s
 }
 
 // CopyHeader is the HTTP header in which a server describes the VM that a node is receiving.

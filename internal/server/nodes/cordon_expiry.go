@@ -10,15 +10,11 @@ import (
 	"github.com/cloister-dev/cloister/internal/server/cluster"
 )
 
-const (
-	// UpgradeReason marks the cordon of an upgrade. It expires, because the command that would undo it can be killed.
-	UpgradeReason = "upgrade in progress"
-	// upgradeCordonTTL covers a health check and a rollback with their default timeouts.
-	upgradeCordonTTL = 15 * time.Minute
-)
+// upgradeCordonTTL covers a health check and a rollback with their default timeouts.
+const upgradeCordonTTL = 15 * time.Minute
 
 func cordonExpired(s *types.NodeSettings) bool {
-	return s.Cordoned && s.Reason == UpgradeReason && s.Drain == nil && time.Since(s.CordonedAt) >= upgradeCordonTTL
+	return s.Cordoned && s.Owner() == types.CordonUpgrade && s.Drain == nil && time.Since(s.CordonedAt) >= upgradeCordonTTL
 }
 
 // expireCordons uncordons the nodes that an upgrade has left cordoned, until ctx is done.

@@ -5,23 +5,27 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/server/nodes"
 	"github.com/cloister-dev/cloister/internal/server/servertest"
 )
 
 func TestUpgradeCordonExpires(t *testing.T) {
 	for name, tt := range map[string]struct {
-		reasons []string
+		cordons []nodes.NodeChange
 		remains bool
 	}{
-		"upgrade":                 {[]string{nodes.UpgradeReason}, false},
-		"operator":                {[]string{"new disk"}, true},
-		"operator during upgrade": {[]string{nodes.UpgradeReason, ""}, true},
+		"upgrade":                        {[]nodes.NodeChange{{Owner: types.CordonUpgrade, Reason: "any text"}}, false},
+		"upgrade by 0.5":                 {[]nodes.NodeChange{{Reason: "upgrade in progress"}}, false},
+		"operator":                       {[]nodes.NodeChange{{Reason: "new disk"}}, true},
+		"operator during upgrade":        {[]nodes.NodeChange{{Owner: types.CordonUpgrade}, {}}, true},
+		"operator during upgrade by 0.5": {[]nodes.NodeChange{{Reason: "upgrade in progress"}, {}}, true},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			c := servertest.NewRunningCluster(t)
-			for _, reason := range tt.reasons {
-				if _, err := c.Nodes.UpdateNode(t.Context(), "aaaaaa", nodes.NodeChange{Cordoned: new(true), Reason: reason}); err != nil {
+			for _, change := range tt.cordons {
+				change.Cordoned = new(true)
+				if _, err := c.Nodes.UpdateNode(t.Context(), "aaaaaa", change); err != nil {
 					t.Fatal(err)
 				}
 			}

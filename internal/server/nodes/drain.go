@@ -25,8 +25,9 @@ type DrainRequest struct {
 	Force bool
 	// All also moves the VMs, and the node-local volumes that sandboxes mount.
 	All bool
-	// Reason is shown with the node.
+	// Reason is shown with the node, and Owner may undo the drain's cordon.
 	Reason string
+	Owner  types.CordonOwner
 }
 
 // MaxDrainParallel is the maximum number of concurrent moves from one node.
@@ -54,7 +55,7 @@ func (ns *Manager) DrainNode(ctx context.Context, idOrName string, req DrainRequ
 	now := time.Now().UTC()
 	_, err = ns.updateSettings(ctx, n.ID, func(s *types.NodeSettings) error {
 		cordon := true
-		(&NodeChange{Cordoned: &cordon, Reason: req.Reason}).cordon(s, now)
+		(&NodeChange{Cordoned: &cordon, Reason: req.Reason, Owner: req.Owner}).cordon(s, now)
 		s.Drain = &types.NodeDrain{StartedAt: now, MaxParallel: req.MaxParallel, Force: req.Force, All: req.All}
 		if req.Timeout > 0 {
 			s.Drain.Deadline = now.Add(req.Timeout)
@@ -80,7 +81,7 @@ func (r *DrainRequest) check() error {
 	case len(r.Reason) > cluster.MaxReason:
 		return errdefs.Invalidf("reason of %d bytes: the limit is %d", len(r.Reason), cluster.MaxReason)
 	}
-	return nil
+	return r.Owner.Check()
 }
 
 // drains is the in-memory state of all drains.

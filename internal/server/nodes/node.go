@@ -61,9 +61,10 @@ type NodeChange struct {
 	// AddTaints sets taints, replacing those with the same key and effect. RemoveTaints removes them by key and, if set, effect.
 	AddTaints    []types.Taint
 	RemoveTaints []types.Taint
-	// Cordoned cordons or uncordons the node, unless it is nil. Reason explains a cordon.
+	// Cordoned cordons or uncordons the node, unless it is nil. Reason explains a cordon, and Owner may undo it.
 	Cordoned *bool
 	Reason   string
+	Owner    types.CordonOwner
 }
 
 // UpdateNode updates a node's settings atomically. The scheduler applies them immediately.
@@ -138,7 +139,7 @@ func (h *NodeChange) check() error {
 	if len(h.Reason) > cluster.MaxReason {
 		return errdefs.Invalidf("reason of %d bytes: the limit is %d", len(h.Reason), cluster.MaxReason)
 	}
-	return nil
+	return h.Owner.Check()
 }
 
 func (h *NodeChange) apply(s *types.NodeSettings, now time.Time) error {
@@ -178,13 +179,13 @@ func (h *NodeChange) cordon(s *types.NodeSettings, now time.Time) {
 		if s.Cordoned {
 			s.CordonedAt = now
 		}
-		s.Cordoned, s.Reason, s.Drain = false, "", nil
+		s.Cordoned, s.Reason, s.CordonOwner, s.Drain = false, "", "", nil
 	case s.Cordoned:
-		if h.Reason != "" || s.Reason == UpgradeReason { // an operator's cordon must not expire
-			s.Reason = h.Reason
+		if h.Reason != "" || h.Owner != "" || s.Owner() == types.CordonUpgrade { // an operator's cordon must not expire
+			s.Reason, s.CordonOwner = h.Reason, h.Owner
 		}
 	default:
-		s.Cordoned, s.Reason, s.CordonedAt = true, h.Reason, now
+		s.Cordoned, s.Reason, s.CordonOwner, s.CordonedAt = true, h.Reason, h.Owner, now
 	}
 }
 

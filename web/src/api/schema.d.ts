@@ -3974,6 +3974,8 @@ export interface components {
         DrainNode: {
             /** @description Also move the VMs, and the local volumes that sandboxes mount. */
             all?: boolean;
+            /** @description Sets the node's cordon_owner: upgrade or kubernetes. Operators omit it. */
+            cordon_owner?: string;
             /** @description Kill sandboxes that cannot be moved. */
             force?: boolean;
             /** @description Number of sandboxes to move concurrently. Default: 4. */
@@ -4422,6 +4424,8 @@ export interface components {
             container_projects?: string[];
             /** @description Share of the last seconds that its busy sandboxes have waited for a CPU, 0 to 1. Absent for nodes before 0.6. */
             contention?: number;
+            /** @description What has cordoned the node and will uncordon it: upgrade or kubernetes. Absent for an operator. */
+            cordon_owner?: string;
             cordon_reason?: string;
             /** @description The node gets no new sandboxes, regardless of its state. */
             cordoned: boolean;
@@ -5475,6 +5479,8 @@ export interface components {
         /** @description Changes to a node. Omitted fields are unchanged. */
         UpdateNode: {
             add_taints?: components["schemas"]["Taint"][];
+            /** @description Sets the node's cordon_owner: upgrade or kubernetes. Operators omit it. */
+            cordon_owner?: string;
             cordoned?: boolean;
             /** @description A null value removes the label. */
             labels?: {
@@ -5680,6 +5686,8 @@ export interface components {
             addresses?: string[];
             /** @description It starts when its host boots. */
             auto_start: boolean;
+            /** @description Why its node has paused or stopped it: low_disk or shutdown. Later versions may add values. */
+            cause?: string;
             /** @description Requests to its ports through a proxy need the traffic token. */
             closed_ports?: boolean;
             cpus: number;
@@ -5698,6 +5706,8 @@ export interface components {
             id: string;
             /** @description The image that its disk was created from. */
             image: string;
+            /** @description Its node will start it again without a request. */
+            interrupted?: boolean;
             /** @description Names of up to two images in the CD drives. */
             isos?: string[];
             /** @description Keyboard layout of its image, if known. */

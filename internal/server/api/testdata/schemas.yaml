@@ -426,6 +426,7 @@ DrainFailure:
 
 DrainNode:
   _: Options for draining a node.
+  cordon_owner: "Sets the node's cordon_owner: upgrade or kubernetes. Operators omit it."
   timeout_seconds:
     description: Time limit of the drain; 0 for none.
     maximum: 2592000
@@ -655,6 +656,7 @@ Node:
   state: {enum: [ready, suspect, down, cordoned, draining, drained]}
   own_labels: The labels that an administrator set. They are also included in labels.
   cordoned: The node gets no new sandboxes, regardless of its state.
+  cordon_owner: "What has cordoned the node and will uncordon it: upgrade or kubernetes. Absent for an operator."
   failures: Number of recent failures that the scheduler counts against the node.
   used_cpu: CPU utilization of the host, 0 to 1.
   contention: Share of the last seconds that its busy sandboxes have waited for a CPU, 0 to 1. Absent for nodes before 0.6.
@@ -1155,6 +1157,7 @@ AllowProjects:
 
 UpdateNode:
   _: Changes to a node. Omitted fields are unchanged.
+  cordon_owner: "Sets the node's cordon_owner: upgrade or kubernetes. Operators omit it."
   labels: A null value removes the label.
 
 UpdateProject:
@@ -1260,6 +1263,8 @@ VM:
     description: "unknown: its node is unreachable. suspended: the guest OS is asleep."
     enum: [creating, running, paused, suspended, stopping, stopped, crashed, unknown]
   reason: The reason for the state.
+  cause: "Why its node has paused or stopped it: low_disk or shutdown. Later versions may add values."
+  interrupted: Its node will start it again without a request.
   since: When it entered the state.
   node_id: The node that stores its disk.
   accel:

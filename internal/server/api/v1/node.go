@@ -149,7 +149,7 @@ func (h *nodeHandler) update(w http.ResponseWriter, r *http.Request) error {
 	}
 	n, err := h.nodes.UpdateNode(r.Context(), r.PathValue("id"), nodes.NodeChange{
 		Labels: body.Labels, AddTaints: each(body.AddTaints, taintFromWire), RemoveTaints: each(body.RemoveTaints, taintFromWire),
-		Cordoned: body.Cordoned, Reason: body.Reason,
+		Cordoned: body.Cordoned, Reason: body.Reason, Owner: types.CordonOwner(body.CordonOwner),
 	})
 	if err != nil {
 		return err
@@ -182,7 +182,7 @@ func (h *nodeHandler) drain(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 	n, err := h.nodes.DrainNode(r.Context(), r.PathValue("id"), nodes.DrainRequest{
-		Timeout: timeout, MaxParallel: body.MaxParallel, Force: body.Force, All: body.All, Reason: body.Reason,
+		Timeout: timeout, MaxParallel: body.MaxParallel, Force: body.Force, All: body.All, Reason: body.Reason, Owner: types.CordonOwner(body.CordonOwner),
 	})
 	if err != nil {
 		return err
@@ -238,7 +238,7 @@ func nodeToWire(n cluster.Node, hosts *scheduler.VMHosts) client.Node {
 		Kernel: n.Kernel, Engines: n.Engines, Labels: n.Labels, Capacity: resourcesToWire(n.Capacity),
 		Allocated: resourcesToWire(n.Allocated), Sandboxes: n.Sandboxes, Warm: n.Warm, Creating: n.Creating,
 		RegisteredAt: n.RegisteredAt, LastSeenAt: n.LastSeenAt, StateAt: n.StateAt.UTC(),
-		OwnLabels: n.Settings.Labels, Cordoned: n.Settings.Cordoned, CordonReason: n.Settings.Reason, Failures: n.Failures,
+		OwnLabels: n.Settings.Labels, Cordoned: n.Settings.Cordoned, CordonReason: n.Settings.Reason, CordonOwner: string(n.Settings.Owner()), Failures: n.Failures,
 		Taints: each(n.Settings.Taints, taintToWire), UsedCPU: n.UsedCPU, UsedMemory: n.UsedMemory, UsedDisk: n.UsedDisk,
 		DiskPressure: n.DiskPressure, ClockAheadSeconds: n.ClockAhead.Seconds(), Contention: n.Contention,
 		Problems: each(n.Problems, func(p cluster.HostProblem) client.HostProblem { return client.HostProblem(p) }),

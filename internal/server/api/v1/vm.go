@@ -304,6 +304,7 @@ func writeVM(w http.ResponseWriter) func(vms.VM, error) error {
 func vmToWire(v vms.VM) client.VM {
 	out := client.VM{
 		ID: string(v.ID), Name: v.Name, Project: v.Project.String(), State: string(v.Status.State), Reason: v.Status.Reason, NodeID: string(v.Node), Accel: v.Accel,
+		Cause: string(v.Status.Cause), Interrupted: v.Status.Interrupted,
 		Image: v.ImageName, CPUs: v.CPUs, MemoryBytes: v.MemoryBytes, DiskBytes: v.DiskBytes, AutoStart: v.AutoStart, CreatedAt: v.CreatedAt, CreatedBy: v.CreatedBy,
 		ClosedPorts: v.Ports == nil || v.Ports.Closed, User: v.User, Addresses: v.Addresses, Egress: listsToWire(v.Egress),
 		Readiness: string(v.Readiness), Protected: v.Protected, Owner: v.Owner, Network: v.Member.Network, NetworkAddress: v.Member.Address, Keyboard: v.Keyboard,

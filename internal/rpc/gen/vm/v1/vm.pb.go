@@ -549,9 +549,13 @@ func (x *SnapshotResponse) GetMachine() *Machine {
 type Status struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// A state's name, as in "running".
-	State         string                 `protobuf:"bytes,1,opt,name=state,proto3" json:"state,omitempty"`
-	Reason        string                 `protobuf:"bytes,2,opt,name=reason,proto3" json:"reason,omitempty"`
-	Since         *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=since,proto3" json:"since,omitempty"`
+	State  string                 `protobuf:"bytes,1,opt,name=state,proto3" json:"state,omitempty"`
+	Reason string                 `protobuf:"bytes,2,opt,name=reason,proto3" json:"reason,omitempty"`
+	Since  *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=since,proto3" json:"since,omitempty"`
+	// Why the node has paused or stopped the VM: "low_disk" or "shutdown". Nodes before 0.6 send only the reason.
+	Cause string `protobuf:"bytes,4,opt,name=cause,proto3" json:"cause,omitempty"`
+	// The node will start the stopped VM again without a request.
+	Interrupted   bool `protobuf:"varint,5,opt,name=interrupted,proto3" json:"interrupted,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -605,6 +609,20 @@ func (x *Status) GetSince() *timestamppb.Timestamp {
 		return x.Since
 	}
 	return nil
+}
+
+func (x *Status) GetCause() string {
+	if x != nil {
+		return x.Cause
+	}
+	return ""
+}
+
+func (x *Status) GetInterrupted() bool {
+	if x != nil {
+		return x.Interrupted
+	}
+	return false
 }
 
 type PutMachineRequest struct {
@@ -1294,11 +1312,13 @@ const file_vm_v1_vm_proto_rawDesc = "" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x16\n" +
 	"\x06action\x18\x03 \x01(\tR\x06action\"<\n" +
 	"\x10SnapshotResponse\x12(\n" +
-	"\amachine\x18\x01 \x01(\v2\x0e.vm.v1.MachineR\amachine\"h\n" +
+	"\amachine\x18\x01 \x01(\v2\x0e.vm.v1.MachineR\amachine\"\xa0\x01\n" +
 	"\x06Status\x12\x14\n" +
 	"\x05state\x18\x01 \x01(\tR\x05state\x12\x16\n" +
 	"\x06reason\x18\x02 \x01(\tR\x06reason\x120\n" +
-	"\x05since\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\x05since\"\x90\x01\n" +
+	"\x05since\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\x05since\x12\x14\n" +
+	"\x05cause\x18\x04 \x01(\tR\x05cause\x12 \n" +
+	"\vinterrupted\x18\x05 \x01(\bR\vinterrupted\"\x90\x01\n" +
 	"\x11PutMachineRequest\x12(\n" +
 	"\amachine\x18\x01 \x01(\v2\x0e.vm.v1.MachineR\amachine\x12/\n" +
 	"\n" +
