@@ -55,7 +55,7 @@ func (ps *pools) admit(ctx context.Context, r *journal.Record) (*instance, error
 			return errdefs.Conflictf("the idempotency key was already used for sandbox %s", got.ID)
 		}
 		in = newInstance(&got)
-		in.op <- struct{}{}
+		in.tryLock(opCreate) // no other goroutine has it yet
 		ps.add(in)
 		return nil
 	}
@@ -102,7 +102,7 @@ func (ps *pools) evictOne(ctx context.Context, request types.Resources) bool {
 		}
 		defer ps.guests.cpu.Prioritize(in.id, engine.GuestStopped)()
 		in.interrupt(warmpool.ErrEvicted)
-		if in.lock(ctx) != nil {
+		if in.lock(ctx, opCleanup) != nil {
 			return false
 		}
 		if r := in.record(); r.Warm {

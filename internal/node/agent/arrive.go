@@ -29,7 +29,7 @@ func (a *Agent) Arrive(ctx context.Context, req *agentv1.ArriveRequest) (*agentv
 }
 
 func (mv *mover) arrive(ctx context.Context, in *instance, generation int64, paused bool) error {
-	if err := in.lock(ctx); err != nil {
+	if err := in.lock(ctx, opMove); err != nil {
 		return err
 	}
 	defer mv.release(in)
@@ -73,7 +73,7 @@ func (mv *mover) returnSandbox(ctx context.Context, in *instance, generation int
 	if r := in.record(); isLiveMove(&r) {
 		in.interrupt(errdefs.Unavailablef("the move of sandbox %s was canceled, and it stays on node %s", in.id, mv.node))
 	}
-	if err := in.lock(ctx); err != nil {
+	if err := in.lock(ctx, opMove); err != nil {
 		return err
 	}
 	defer mv.release(in)

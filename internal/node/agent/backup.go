@@ -25,7 +25,7 @@ func (a *Agent) BackUpVolumes(ctx context.Context, dir string, first func() erro
 		if r := in.record(); r.State != types.StatePaused && !r.Recoverable() || len(r.Volumes) == 0 {
 			continue
 		}
-		if err := in.lock(ctx); err != nil {
+		if err := in.lock(ctx, opBackup); err != nil {
 			return err
 		}
 		r := in.record()
@@ -53,7 +53,7 @@ func (a *Agent) BackUpVolumes(ctx context.Context, dir string, first func() erro
 // whileFrozen calls do while the running ones among some sandboxes are frozen, and no operation changes any of them.
 func (a *Agent) whileFrozen(ctx context.Context, all []*instance, do func() error) (err error) {
 	for _, in := range all {
-		if err := in.lock(ctx); err != nil {
+		if err := in.lock(ctx, opBackup); err != nil {
 			return err
 		}
 		defer a.release(in)

@@ -167,7 +167,7 @@ func (a *Agent) Snapshot(ctx context.Context, req *agentv1.SnapshotRequest) (*ag
 }
 
 func (sv *saver) snapshot(ctx context.Context, in *instance, id string, kind types.CheckpointKind) (checkpoint.Manifest, error) {
-	if err := in.lock(ctx); err != nil {
+	if err := in.lock(ctx, opSnapshot); err != nil {
 		return checkpoint.Manifest{}, err
 	}
 	defer sv.release(in)
@@ -203,8 +203,6 @@ func (sv *saver) snapshotRunning(ctx context.Context, in *instance, id string, k
 	defer done()
 	ctx, cancel := context.WithTimeout(ctx, in.saveTimeout(sv.cfg.PauseTimeout))
 	defer cancel()
-	in.saving.Store(true)
-	defer in.saving.Store(false)
 	return sv.saveCheckpoint(ctx, in, id, engine.SaveSpec{Kind: engine.SaveKind(kind)})
 }
 

@@ -125,7 +125,7 @@ func (a *Agent) shiftDeadlines(ctx context.Context, d time.Duration) {
 
 // shiftExpiry shifts a sandbox's timeout by the clock steps since it was written.
 func (rg *registry) shiftExpiry(ctx context.Context, in *instance) error {
-	if err := in.lock(ctx); err != nil {
+	if err := in.lock(ctx, opUpdate); err != nil {
 		return err
 	}
 	defer rg.release(in)

@@ -125,7 +125,7 @@ func TestClockStepDuringOperation(t *testing.T) {
 		n := m.boot()
 		id := n.create(func(r *agentv1.CreateRequest) { r.Timeout = durationpb.New(time.Minute) })
 		in, _ := n.get(id)
-		if err := in.lock(t.Context()); err != nil {
+		if err := in.lock(t.Context(), opUpdate); err != nil {
 			t.Fatal(err)
 		}
 		n.set(time.Hour)
@@ -201,7 +201,7 @@ func TestClockStepDuringCanceledRequest(t *testing.T) {
 		id := n.create(func(r *agentv1.CreateRequest) { r.Timeout = durationpb.New(time.Minute) })
 		in, _ := n.get(id)
 		end := in.record().EndAt
-		if err := in.lock(t.Context()); err != nil {
+		if err := in.lock(t.Context(), opUpdate); err != nil {
 			t.Fatal(err)
 		}
 		synctest.Wait()

@@ -56,7 +56,7 @@ func (a *Agent) kill(ctx context.Context, in *instance, e journal.Ending, genera
 	if generation == 0 && in.inTransition() {
 		in.interrupt(errdefs.Unavailablef("sandbox %s is being stopped: %s", in.id, e.Reason))
 	}
-	if err := in.lock(ctx); err != nil {
+	if err := in.lock(ctx, opStop); err != nil {
 		return err
 	}
 	defer a.release(in)
@@ -129,7 +129,7 @@ func (t *lifetime) end(at time.Time) time.Time {
 }
 
 func (a *Agent) setExpiry(ctx context.Context, in *instance, t *lifetime) error {
-	if err := in.lock(ctx); err != nil {
+	if err := in.lock(ctx, opUpdate); err != nil {
 		return err
 	}
 	defer a.release(in)

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"google.golang.org/protobuf/types/known/durationpb"
@@ -87,5 +88,23 @@ func TestConcurrentOperations(t *testing.T) {
 			}
 		}
 		n.verify()
+	})
+}
+
+func TestErrorNamesTheOperationInFlight(t *testing.T) {
+	bubble(t, func(m *testHost) {
+		n := m.boot()
+		id, proceed := n.create(), make(chan struct{})
+		m.host.OnSave(func(types.SandboxID, engine.SaveSpec) error { <-proceed; return nil })
+		var saves sync.WaitGroup
+		saves.Go(func() { _, err := n.save(id, "snap-1", kindMemory); m.check(err) })
+		synctest.Wait()
+		ctx, cancel := context.WithTimeout(m.t.Context(), time.Second)
+		defer cancel()
+		if _, err := n.Pause(ctx, &agentv1.PauseRequest{Id: string(id)}); err == nil || !strings.Contains(err.Error(), "is busy with a snapshot") {
+			m.t.Errorf("pause during a snapshot: %v", err)
+		}
+		close(proceed)
+		saves.Wait()
 	})
 }

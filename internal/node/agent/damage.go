@@ -64,7 +64,7 @@ func (a *Agent) stepRepair(ctx context.Context, rp *repair) (done bool, err erro
 	if !ok || !rp.Manifest.Pause {
 		return true, a.withdraw(id)
 	}
-	if err := in.lock(ctx); err != nil {
+	if err := in.lock(ctx, opRepair); err != nil {
 		return false, err
 	}
 	defer a.release(in)

@@ -102,7 +102,7 @@ func (mv *mover) movable(text string) (*instance, error) {
 }
 
 func (mv *mover) depart(ctx context.Context, in *instance, w departSpec) error {
-	if err := in.lock(ctx); err != nil {
+	if err := in.lock(ctx, opMove); err != nil {
 		return err
 	}
 	defer mv.release(in)
@@ -143,7 +143,6 @@ func (mv *mover) departPaused(ctx context.Context, in *instance, w departSpec) e
 //
 // Preconditions: the caller holds in.op.
 func (mv *mover) departRunning(ctx context.Context, in *instance, w departSpec) error {
-	defer in.setDeparting(false)
 	in.closeConns()
 	err := mv.putDeparted(context.WithoutCancel(ctx), in, nil, w)
 	if err != nil {
@@ -182,7 +181,7 @@ func (mv *mover) putTargets(ctx context.Context, in *instance, targets []types.N
 //
 // Preconditions: the caller holds in.op.
 func (in *instance) drainConns(ctx context.Context, grace time.Duration) error {
-	in.setDeparting(true)
+	in.setOperation(opDrain)
 	ctx, done := in.interruptible(ctx)
 	defer done()
 	timer := time.NewTimer(grace)
@@ -193,7 +192,6 @@ func (in *instance) drainConns(ctx context.Context, grace time.Duration) error {
 		case <-timer.C:
 			return nil
 		case <-ctx.Done():
-			in.setDeparting(false)
 			return fmt.Errorf("wait for the connections of sandbox %s: %w", in.id, context.Cause(ctx))
 		}
 	}
@@ -205,10 +203,4 @@ func (in *instance) connected() bool {
 	in.mu.Lock()
 	defer in.mu.Unlock()
 	return len(in.conns) > 0
-}
-
-func (in *instance) setDeparting(departing bool) {
-	in.mu.Lock()
-	defer in.mu.Unlock()
-	in.departing = departing
 }

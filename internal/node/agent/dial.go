@@ -121,7 +121,7 @@ func (in *instance) dialError() error {
 		return errdefs.NotFoundf("sandbox %s is not running yet", in.id)
 	case r.State == types.StatePausing, r.State == types.StatePaused, r.State == types.StateResuming, r.State == types.StateMigrating:
 		return in.stateError(r)
-	case in.departing && r.State == types.StateRunning:
+	case in.operation == opDrain && r.State == types.StateRunning:
 		return errdefs.Conflictf("sandbox %s is about to move to another node: try again in a moment", in.id)
 	case in.exit != nil && !r.State.Ended():
 		return errdefs.NotFoundf("sandbox %s has stopped: %s", in.id, exitReason(in.exit, r.Resources))
@@ -171,7 +171,7 @@ func (in *instance) untrack(t trackedConn) {
 	defer in.mu.Unlock()
 	delete(in.conns, t)
 	in.usedAt = now()
-	if in.departing {
+	if in.operation == opDrain {
 		signal(in.connClosed)
 	}
 }

@@ -27,8 +27,8 @@
 // A failed step needs no undo list. Stop, Release and Forget are idempotent, and clear calls all three. It is the cleanup after every
 // failed step, after a crash and on each retry.
 //
-// An Agent is safe for concurrent use. An operation that changes a sandbox holds its instance's op, a lock that supports contexts and may
-// be held across I/O. Lock order: instance.op, then the mutex of one component (registry or pools), then instance.mu. Mutexes
+// An Agent is safe for concurrent use. An operation that changes a sandbox holds its instance's op, a lock that names its holder, supports
+// contexts and may be held across I/O. Lock order: instance.op, then the mutex of one component (registry or pools), then instance.mu. Mutexes
 // are never held across I/O. Background goroutines belong to the taskGroup, and Run returns when all have exited.
 //
 // The interfaces for networks and images each cover a resource's whole lifecycle. Splitting them would repeat the same value in Deps and

@@ -32,7 +32,7 @@ func (a *Agent) setEgress(ctx context.Context, in *instance, rules *types.Egress
 	if err := rules.Check(); err != nil {
 		return err
 	}
-	if err := in.lock(ctx); err != nil {
+	if err := in.lock(ctx, opUpdate); err != nil {
 		return err
 	}
 	defer a.release(in)

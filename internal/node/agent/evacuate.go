@@ -231,7 +231,7 @@ func (ev *evacuator) stopUnsavedGuests(ctx context.Context) (lost int) {
 }
 
 func (ev *evacuator) stopUnsaved(ctx context.Context, in *instance) {
-	if r := in.record(); r.Inactive() && !in.needsCleanup() || in.lock(ctx) != nil {
+	if r := in.record(); r.Inactive() && !in.needsCleanup() || in.lock(ctx, opStop) != nil {
 		return
 	}
 	var err error

@@ -66,7 +66,7 @@ func TestShutdownWaitsForNoBuildOrLock(t *testing.T) {
 		m.check(m.host.SetUsage(free, engine.Stats{MemoryBytes: 1 << 30}))
 		for range 8 {
 			in, _ := n.get(n.create())
-			m.check(in.lock(m.t.Context()))
+			m.check(in.lock(m.t.Context(), opUpdate))
 			defer n.release(in)
 		}
 		synctest.Wait()

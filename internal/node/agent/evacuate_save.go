@@ -62,10 +62,10 @@ func mayRunSoon(r *journal.Record) bool {
 func (sr *saveRun) lockWhenStable(ctx context.Context, in *instance) bool {
 	for ctx.Err() == nil {
 		waiting, cancel := context.WithTimeout(ctx, max(sr.maxWait, evacuationPoll))
-		err := in.lock(waiting)
+		err := in.lock(waiting, opEvacuation)
 		cancel()
 		switch r := in.record(); {
-		case err != nil && in.saving.Load():
+		case err != nil && in.saving():
 			in.interrupt(sr.checkNotEvacuating())
 		case err != nil:
 		case sr.has(in) && mayRunSoon(&r):

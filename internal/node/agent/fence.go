@@ -23,7 +23,7 @@ func (a *Agent) watchVolumes(ctx context.Context) error {
 		case <-t.C:
 		}
 		for _, in := range a.instances() {
-			if in.alive() && a.checkVolumeOwner(ctx, in) != nil && in.tryLock() { // otherwise the next check handles it
+			if in.alive() && a.checkVolumeOwner(ctx, in) != nil && in.tryLock(opStop) { // otherwise the next check handles it
 				a.fence(ctx, in)
 			}
 		}

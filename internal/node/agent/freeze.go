@@ -79,18 +79,18 @@ func (f *freezer) Measure(id types.SandboxID) (used engine.Footprint, guest int,
 }
 
 func (f *freezer) Interrupt(id types.SandboxID, cause error) {
-	if in, ok := f.get(id); ok && (in.record().BuildID != "" || in.saving.Load()) {
+	if in, ok := f.get(id); ok && (in.record().BuildID != "" || in.saving()) {
 		in.interrupt(cause)
 	}
 }
 
 // whileRunning calls do with the sandbox's op held, if the sandbox is still running then.
-func (f *freezer) whileRunning(ctx context.Context, id types.SandboxID, do func(*instance) error) error {
+func (f *freezer) whileRunning(ctx context.Context, id types.SandboxID, op opKind, do func(*instance) error) error {
 	in, ok := f.get(id)
 	if !ok {
 		return nil
 	}
-	if err := in.lock(ctx); err != nil {
+	if err := in.lock(ctx, op); err != nil {
 		return err
 	}
 	defer f.release(in)
@@ -102,7 +102,7 @@ func (f *freezer) whileRunning(ctx context.Context, id types.SandboxID, do func(
 
 // Freeze stops the guest before it writes the record, which can take seconds on a busy disk.
 func (f *freezer) Freeze(ctx context.Context, id types.SandboxID, guest int, cause types.Cause, reason string) error {
-	return f.whileRunning(ctx, id, func(in *instance) error {
+	return f.whileRunning(ctx, id, opFreeze, func(in *instance) error {
 		if in.currentIncarnation() != guest {
 			return nil
 		}
@@ -124,7 +124,7 @@ func (f *freezer) Freeze(ctx context.Context, id types.SandboxID, guest int, cau
 }
 
 func (f *freezer) Thaw(ctx context.Context, id types.SandboxID) error {
-	return f.whileRunning(ctx, id, func(in *instance) error {
+	return f.whileRunning(ctx, id, opFreeze, func(in *instance) error {
 		r := in.record()
 		if !r.Frozen() {
 			return nil
@@ -142,7 +142,7 @@ func (f *freezer) Thaw(ctx context.Context, id types.SandboxID) error {
 }
 
 func (f *freezer) Pause(ctx context.Context, id types.SandboxID, reason string) error {
-	return f.whileRunning(ctx, id, func(in *instance) error {
+	return f.whileRunning(ctx, id, opPause, func(in *instance) error {
 		if f.memory.Level().Recovered() { // the previous pause has just ended
 			return nil
 		}

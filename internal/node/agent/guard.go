@@ -15,7 +15,7 @@ import (
 func (a *Agent) Guard(ctx context.Context, req *agentv1.GuardRequest) (*agentv1.GuardResponse, error) {
 	in, err := a.visible(req.GetId())
 	if err == nil {
-		err = in.lock(ctx)
+		err = in.lock(ctx, opUpdate)
 	}
 	if err != nil {
 		return nil, wire.ToConnectError(err)

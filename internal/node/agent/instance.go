@@ -2,7 +2,6 @@ package agent
 
 import (
 	"context"
-	"fmt"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -21,8 +20,6 @@ type instance struct {
 	id types.SandboxID
 	// op has capacity 1. It is the lock that an operation holds while it changes the sandbox.
 	op chan struct{}
-	// saving is set while a running sandbox is saved for a fork or a snapshot.
-	saving atomic.Bool
 	// guardedGeneration is the generation at which a server last guarded the sandbox. Its replicas are valid only for that one.
 	guardedGeneration atomic.Int64
 	// nextPoint is the ID of the recovery point that is being saved. op guards it.
@@ -31,6 +28,7 @@ type instance struct {
 	wasFrozen bool
 
 	mu          sync.Mutex
+	operation   opKind         // holds op; empty if op is free
 	rec         journal.Record // as last written to the journal
 	conns       map[trackedConn]struct{}
 	closed      bool             // no new connections: the sandbox is stopping or has stopped
@@ -40,17 +38,15 @@ type instance struct {
 	resident    *journal.Network // the network of a paused sandbox's frozen guest; nil if there is none
 	// launched means that this process started the guest. Any other may run an older release, which a pause and resume must replace.
 	launched bool
-	// departing means that the sandbox is draining for a move and rejects new connections. connClosed, of capacity 1, is signaled when a
-	// connection closes.
-	departing  bool
+	// connClosed, of capacity 1, is signaled when a connection closes during opDrain.
 	connClosed chan struct{}
 	resume     resumeAttempt
 	expireNow  bool              // a caller has requested immediate expiry
 	usedAt     time.Time         // when a connection last opened or closed; initially when the instance was created
 	busyUntil  time.Time         // overlay traffic keeps the sandbox active until then
 	cancel     func(cause error) // cancels the operation in flight
-	guest      *guestConn        // an idle connection for the claim of a warm sandbox
-	sentInit   initBody          // the settings that a warm sandbox received before its claim
+	guest      *guestConn        // an idle connection for the create that takes a warm sandbox
+	sentInit   initBody          // the settings that a warm sandbox has received in advance
 	samples    samples
 	retryAt    time.Time // earliest time of the next cleanup attempt
 	tries      int
@@ -64,26 +60,6 @@ func newInstance(r *journal.Record) *instance {
 // saveTimeout returns the timeout of an operation that saves or restores the sandbox. It is at least base.
 func (in *instance) saveTimeout(base time.Duration) time.Duration {
 	return in.record().Resources.SaveTimeout(base)
-}
-
-// lock takes op.
-func (in *instance) lock(ctx context.Context) error {
-	select {
-	case in.op <- struct{}{}:
-		return nil
-	case <-ctx.Done():
-		return fmt.Errorf("wait for sandbox %s: %w", in.id, ctx.Err())
-	}
-}
-
-// tryLock takes op if it is free.
-func (in *instance) tryLock() bool {
-	select {
-	case in.op <- struct{}{}:
-		return true
-	default:
-		return false
-	}
 }
 
 func (in *instance) record() journal.Record {
@@ -180,7 +156,7 @@ func (in *instance) currentIncarnation() int {
 func (in *instance) inTransition() bool {
 	in.mu.Lock()
 	defer in.mu.Unlock()
-	return in.departing || in.points.saving || in.rec.State == types.StatePausing || in.rec.State == types.StateResuming
+	return in.operation == opDrain || in.operation == opRecoveryPoint || in.rec.State == types.StatePausing || in.rec.State == types.StateResuming
 }
 
 // alive reports whether the guest is not known to have exited.
@@ -199,7 +175,7 @@ func (in *instance) starved() bool {
 	return in.exit != nil && in.exit.Code == killed && !in.exit.OOM
 }
 
-// keepGuest stores a connection for the claim. takeGuest removes and returns it.
+// keepGuest stores a connection for the create that takes a warm sandbox. takeGuest removes and returns it.
 func (in *instance) keepGuest(g *guestConn) {
 	in.mu.Lock()
 	defer in.mu.Unlock()

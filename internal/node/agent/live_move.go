@@ -47,7 +47,7 @@ func (mv *mover) sendGuest(w http.ResponseWriter, r *http.Request, generation in
 		return err
 	}
 	startedAt := time.Now()
-	if err := in.lock(r.Context()); err != nil {
+	if err := in.lock(r.Context(), opMove); err != nil {
 		return err
 	}
 	defer mv.release(in)

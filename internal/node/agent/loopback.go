@@ -55,7 +55,7 @@ const savingDialTimeout = 500 * time.Millisecond
 // The error is then ErrConflict with ErrSaving.
 func (gs *guests) dialUnlessSaving(ctx context.Context, in *instance, addr string) (net.Conn, error) {
 	gs.cpu.Requested(in.id)
-	if !in.saving.Load() {
+	if !in.saving() {
 		return gs.dial(ctx, "tcp", addr)
 	}
 	attempt, cancel := context.WithTimeout(ctx, savingDialTimeout)

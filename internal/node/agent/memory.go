@@ -55,7 +55,7 @@ func killedText(k engine.Killed, others int) string {
 // keepFiles pauses a sandbox that is out of memory and has no process left to kill. It saves only the files. If the pause fails, the host's
 // kernel kills the sandbox when it needs more memory.
 func (a *Agent) keepFiles(ctx context.Context, in *instance, k engine.Killed) {
-	if in.lock(ctx) != nil {
+	if in.lock(ctx, opPause) != nil {
 		return // the node is shutting down; the next process is notified if the condition recurs
 	}
 	defer a.release(in)
@@ -70,7 +70,7 @@ func (a *Agent) keepFiles(ctx context.Context, in *instance, k engine.Killed) {
 
 // recordOOMKill records an OOM event for a running or paused sandbox.
 func (gs *guests) recordOOMKill(ctx context.Context, in *instance, text string) error {
-	if err := in.lock(ctx); err != nil {
+	if err := in.lock(ctx, opUpdate); err != nil {
 		return err
 	}
 	defer gs.release(in)

@@ -12,7 +12,7 @@ import (
 func (a *Agent) SetMetadata(ctx context.Context, req *agentv1.SetMetadataRequest) (*agentv1.SetMetadataResponse, error) {
 	in, err := a.visible(req.GetId())
 	if err == nil {
-		err = in.lock(ctx)
+		err = in.lock(ctx, opUpdate)
 	}
 	if err != nil {
 		return nil, wire.ToConnectError(err)

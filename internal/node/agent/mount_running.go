@@ -19,7 +19,7 @@ const mountTimeout = time.Minute
 func (a *Agent) MountVolume(ctx context.Context, req *agentv1.MountVolumeRequest) (*agentv1.MountVolumeResponse, error) {
 	in, err := a.visible(req.GetId())
 	if err == nil {
-		err = in.lock(ctx)
+		err = in.lock(ctx, opMount)
 	}
 	if err != nil {
 		return nil, wire.ToConnectError(err)

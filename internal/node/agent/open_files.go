@@ -91,7 +91,7 @@ func (gs *guests) syncOpenFiles(in *instance) {
 		return
 	}
 	gs.tasks.run(func(ctx context.Context) {
-		if in.lock(ctx) != nil {
+		if in.lock(ctx, opCleanup) != nil {
 			return
 		}
 		defer gs.release(in)

@@ -38,7 +38,7 @@ func (a *Agent) Pause(ctx context.Context, req *agentv1.PauseRequest) (*agentv1.
 			return nil, wire.ToConnectError(err)
 		}
 	}
-	if err := in.lock(ctx); err != nil {
+	if err := in.lock(ctx, opPause); err != nil {
 		return nil, wire.ToConnectError(err)
 	}
 	defer a.release(in)

@@ -88,7 +88,7 @@ func (gs *guests) returnToPoint(ctx context.Context, in *instance, r journal.Rec
 func (a *Agent) RecoverSandbox(ctx context.Context, req *agentv1.RecoverSandboxRequest) (*agentv1.RecoverSandboxResponse, error) {
 	in, err := a.visible(req.GetId())
 	if err == nil {
-		err = in.lock(ctx)
+		err = in.lock(ctx, opRecovery)
 	}
 	if err != nil {
 		return nil, wire.ToConnectError(err)

@@ -32,8 +32,8 @@ type pointSchedule struct {
 	// since is when the interval started. It is zero for an adopted sandbox, whose record has the time.
 	since time.Time
 	// took is the duration of the last attempt.
-	took           time.Duration
-	saving, failed bool
+	took   time.Duration
+	failed bool
 }
 
 // due returns when the next point should be saved, or false if the sandbox needs none.
@@ -74,19 +74,13 @@ func (in *instance) pointDue(at time.Time) (time.Time, bool) {
 	return in.points.due(&in.rec)
 }
 
-// beginPoint marks the start of a save. The returned function records its result, and reports whether the previous save had failed.
-func (in *instance) beginPoint() (end func(error) (failedBefore bool)) {
+// endPoint records the result of a save, and reports whether the previous save had failed.
+func (in *instance) endPoint(startedAt time.Time, err error) (failedBefore bool) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
-	in.points.saving = true
-	startedAt := time.Now()
-	return func(err error) bool {
-		in.mu.Lock()
-		defer in.mu.Unlock()
-		failedBefore := in.points.failed
-		in.points = pointSchedule{since: now(), took: time.Since(startedAt), failed: err != nil}
-		return failedBefore
-	}
+	failedBefore = in.points.failed
+	in.points = pointSchedule{since: now(), took: time.Since(startedAt), failed: err != nil}
+	return failedBefore
 }
 
 // savePoints saves the recovery points that are due until ctx is done. It saves one at a time, because a save borrows memory and disk
@@ -103,7 +97,7 @@ func (sv *saver) savePoints(ctx context.Context) {
 func (sv *saver) savePointRound(ctx context.Context) bool {
 	served := map[types.Project]bool{}
 	for _, in := range sv.duePoints(now()) {
-		if p := in.record().Project; !served[p] && ctx.Err() == nil && !sv.evacuating() && in.alive() && in.tryLock() {
+		if p := in.record().Project; !served[p] && ctx.Err() == nil && !sv.evacuating() && in.alive() && in.tryLock(opRecoveryPoint) {
 			served[p] = true
 			sv.savePoint(ctx, in)
 			sv.release(in)
@@ -134,10 +128,10 @@ func (sv *saver) savePoint(ctx context.Context, in *instance) {
 	if t, needed := in.pointDue(now()); !needed || t.After(now()) || !in.alive() {
 		return // an operation came first
 	}
-	startedAt, end := time.Now(), in.beginPoint()
+	startedAt := time.Now()
 	err := sv.replacePoint(ctx, in)
 	sv.metrics.saved("recovery_point", err, startedAt)
-	if failedBefore := end(err); err == nil || failedBefore || ctx.Err() != nil || !in.alive() || errors.Is(err, errInterrupted) {
+	if failedBefore := in.endPoint(startedAt, err); err == nil || failedBefore || ctx.Err() != nil || !in.alive() || errors.Is(err, errInterrupted) {
 		return
 	}
 	sv.log.WarnContext(ctx, "recovery point not saved, retrying", slog.String("sandbox_id", string(in.id)), slog.Any("err", err))
@@ -169,8 +163,6 @@ func (sv *saver) replacePoint(ctx context.Context, in *instance) error {
 	defer done()
 	limited, cancel := context.WithTimeout(saving, in.saveTimeout(sv.cfg.PauseTimeout))
 	defer cancel()
-	in.saving.Store(true)
-	defer in.saving.Store(false)
 	m, err := sv.saveCheckpoint(limited, in, id, engine.SaveSpec{Kind: engine.SaveKind(in.record().Engine.BestCheckpoint())})
 	if err != nil && saving.Err() != nil {
 		return errors.Join(errInterrupted, err)

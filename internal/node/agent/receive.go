@@ -80,7 +80,7 @@ func (mv *mover) receivedRecord(ctx context.Context, req *agentv1.ReceiveRequest
 // the existing instance.
 func (mv *mover) admitReceived(ctx context.Context, r *journal.Record) (*instance, error) {
 	if in, ok := mv.get(r.ID); ok {
-		if err := in.lock(ctx); err != nil {
+		if err := in.lock(ctx, opMove); err != nil {
 			return nil, err
 		}
 		switch have := in.record(); {
@@ -102,7 +102,7 @@ func (mv *mover) admitReceived(ctx context.Context, r *journal.Record) (*instanc
 			return err
 		}
 		in = newInstance(&got)
-		in.op <- struct{}{}
+		in.tryLock(opMove) // no other goroutine has it yet
 		mv.add(in)
 		return nil
 	})
@@ -219,7 +219,7 @@ func (mv *mover) forgetCopy(ctx context.Context, in *instance, below int64) erro
 	if r := in.record(); r.State == types.StateMigrating && (below == 0 || r.Generation < below) {
 		in.interrupt(errdefs.Unavailablef("the move of sandbox %s to node %s was canceled", in.id, mv.node))
 	}
-	if err := in.lock(ctx); err != nil {
+	if err := in.lock(ctx, opCleanup); err != nil {
 		return err
 	}
 	defer mv.release(in)

@@ -106,7 +106,7 @@ func (a *Agent) loadRecord(r *journal.Record) *instance {
 
 // recoverOne reconciles one record with the state of its guest.
 func (a *Agent) recoverOne(ctx context.Context, in *instance, running bool) error {
-	if err := in.lock(ctx); err != nil {
+	if err := in.lock(ctx, opRecovery); err != nil {
 		return err
 	}
 	defer a.release(in)
@@ -203,7 +203,7 @@ func (a *Agent) StopAll(ctx context.Context, reason string) error {
 
 func (a *Agent) stopOne(ctx context.Context, in *instance, reason string) error {
 	in.interrupt(errdefs.Unavailablef("the node is stopping all sandboxes: %s", reason))
-	if err := in.lock(ctx); err != nil {
+	if err := in.lock(ctx, opStop); err != nil {
 		return err
 	}
 	defer a.release(in)

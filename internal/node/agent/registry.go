@@ -151,7 +151,7 @@ func (rg *registry) wakeReconciler() { signal(rg.wake) }
 
 // release releases an instance's op.
 func (rg *registry) release(in *instance) {
-	<-in.op
+	in.unlock()
 	rg.wakeReconciler()
 }
 

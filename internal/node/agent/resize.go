@@ -17,7 +17,7 @@ func (a *Agent) Resize(ctx context.Context, req *agentv1.ResizeRequest) (*agentv
 	a.syncClock(ctx)
 	in, err := a.visible(req.GetId())
 	if err == nil {
-		err = in.lock(ctx)
+		err = in.lock(ctx, opUpdate)
 	}
 	if err != nil {
 		return nil, wire.ToConnectError(err)

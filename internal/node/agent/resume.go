@@ -62,7 +62,7 @@ func (a *Agent) Resume(ctx context.Context, req *agentv1.ResumeRequest) (*agentv
 
 func (sv *saver) resume(ctx context.Context, in *instance, w *resumeSpec) (resumed bool, err error) {
 	before := in.lastResume().number
-	if err := in.lock(ctx); err != nil {
+	if err := in.lock(ctx, opResume); err != nil {
 		return false, err
 	}
 	defer sv.release(in)

@@ -40,7 +40,7 @@ func (a *Agent) Rollback(ctx context.Context, req *agentv1.RollbackRequest) (*ag
 }
 
 func (sv *saver) rollback(ctx context.Context, in *instance, id string, permitted bool) error {
-	if err := in.lock(ctx); err != nil {
+	if err := in.lock(ctx, opRollback); err != nil {
 		return err
 	}
 	defer sv.release(in)

@@ -102,7 +102,11 @@ func (a *Agent) execute(ctx context.Context, act reconcile.Action, workers chan 
 	case reconcile.ActionExpire, reconcile.ActionPause, reconcile.ActionRetry, reconcile.ActionEvict:
 	}
 	in, ok := a.get(act.ID)
-	if !ok || !in.tryLock() {
+	op := opCleanup
+	if act.Kind == reconcile.ActionPause {
+		op = opPause
+	}
+	if !ok || !in.tryLock(op) {
 		return true // an operation is in flight; releasing op wakes the loop
 	}
 	done := a.background(workers, func(ctx context.Context) {
@@ -110,7 +114,7 @@ func (a *Agent) execute(ctx context.Context, act reconcile.Action, workers chan 
 		a.retryLater(ctx, in, a.reconcileSandbox(ctx, in, act.Kind))
 	}, nil)
 	if !done {
-		<-in.op
+		in.unlock()
 	}
 	return done
 }
@@ -180,7 +184,7 @@ func (a *Agent) reconcileSandbox(ctx context.Context, in *instance, kind reconci
 
 // forget deletes the record of a stopped sandbox.
 func (a *Agent) forget(ctx context.Context, in *instance) {
-	if !in.tryLock() {
+	if !in.tryLock(opCleanup) {
 		return
 	}
 	defer a.release(in)

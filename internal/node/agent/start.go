@@ -232,7 +232,7 @@ func (a *Agent) died(ctx context.Context, in *instance, incarnation int, x engin
 		return
 	}
 	a.pools.forgetWarm(in)
-	if in.lock(ctx) != nil {
+	if in.lock(ctx, opCleanup) != nil {
 		return // the node is shutting down; the next process finds the guest gone
 	}
 	defer a.release(in)

@@ -17,7 +17,7 @@ import (
 func (a *Agent) UnmountVolume(ctx context.Context, req *agentv1.UnmountVolumeRequest) (*agentv1.UnmountVolumeResponse, error) {
 	in, err := a.visible(req.GetId())
 	if err == nil {
-		err = in.lock(ctx)
+		err = in.lock(ctx, opMount)
 	}
 	if err != nil {
 		return nil, wire.ToConnectError(err)
@@ -32,6 +32,7 @@ func (a *Agent) UnmountVolume(ctx context.Context, req *agentv1.UnmountVolumeReq
 	}
 	if in.record().NeedsPoint {
 		in.restartPoints(now())
+		in.setOperation(opRecoveryPoint)
 		a.saver.savePoint(ctx, in)
 	}
 	r = in.record()

@@ -58,7 +58,7 @@ type pools struct {
 
 func newPools(rg *registry, gs *guests) *pools {
 	ps := &pools{registry: rg, guests: gs}
-	ps.ID, ps.TryLock = func(in *instance) types.SandboxID { return in.id }, (*instance).tryLock
+	ps.ID, ps.TryLock = func(in *instance) types.SandboxID { return in.id }, func(in *instance) bool { return in.tryLock(opCreate) }
 	return ps
 }
 
