@@ -54,7 +54,7 @@ type clusterSecrets interface {
 	Secret(ctx context.Context, name string, size int) ([]byte, error)
 }
 
-// Config configures a Server. Limits, Policy and About are optional, as are the fields whose comments say so.
+// Config configures a Server. Policy and About are optional, as are the fields whose comments say so.
 type Config struct {
 	Agents cluster.Agents
 	// Store is nil on a node, which then has no projects, users, volumes, networks, VMs, workshops or secrets, and moves no sandboxes.
@@ -175,6 +175,9 @@ type Server struct {
 
 // New returns a Server with the stored nodes and an empty sandbox index. It reads the store and starts no goroutines.
 func New(ctx context.Context, cfg Config) (*Server, error) {
+	if err := cfg.Limits.Check(); err != nil {
+		return nil, err
+	}
 	keys, err := readSecrets(ctx, &cfg)
 	if err != nil {
 		return nil, err

@@ -17,6 +17,7 @@ import (
 
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/lib/textfile"
+	"github.com/cloister-dev/cloister/internal/server/scheduler"
 )
 
 // Config contains every setting of the daemon. A field's name tag is its flag and its key in the file, and determines its environment
@@ -220,9 +221,10 @@ const minStorageSize = 512 << 20
 
 // Default returns the default settings.
 func Default() *Config {
+	policy := scheduler.Policy{}.WithDefaults()
 	return &Config{ //nolint:gosec // a path, not a secret
 		DataDir: "/var/lib/cloister", Storage: StorageAuto, TrySandbox: true, APIAddr: "127.0.0.1:3000", ProxyAddr: "127.0.0.1:3002", ProxyHTTP1: "fast", IsolatePaths: "auto",
-		ClusterAddr: ":3003", NodeAddr: ":3004", StoreAddr: ":3008", CertificateLife: 24 * time.Hour, CertificateGrace: 7 * 24 * time.Hour, SnapshotReplicas: 2, TemplatePlacement: PlaceOnDemand,
+		ClusterAddr: ":3003", NodeAddr: ":3004", StoreAddr: ":3008", CertificateLife: types.DefaultCertificateTTL, CertificateGrace: types.DefaultCertificateGrace, SnapshotReplicas: 2, TemplatePlacement: PlaceOnDemand,
 		StoragePlugins: "/usr/lib/cloister/storage",
 		ACMEDirectory:  letsEncrypt,
 		KernelDir:      "/",
@@ -230,18 +232,18 @@ func Default() *Config {
 		StorageSecrets: "/etc/cloister/storage",
 		S3Addressing:   "auto",
 		BackupInterval: 24 * time.Hour, BackupsKept: 7,
-		DefaultTemplate: "base", BaseTools: true, BaseSources: []string{"e2bdev/base:latest", "debian:trixie"}, RegistryTimeout: 5 * time.Second,
+		DefaultTemplate: "base", BaseTools: true, BaseSources: []string{"e2bdev/base:latest", "debian:trixie"}, RegistryTimeout: types.DefaultRegistryTimeout,
 		SandboxCPU: 2, SandboxMemory: 512 << 20, SandboxDisk: 10 << 30, MaxTimeout: 24 * time.Hour, IdleCPU: 10,
 		PoolMin: 4, PoolMax: 32, PrestartedSentries: 12, ResidentGuests: 8, MaxSandboxes: 2000, ReservedMemory: 1 << 30, ReservedDisk: 2 << 30,
 		OvercommitCPU: 200, OvercommitMemory: 4, OvercommitDisk: 40,
-		SchedulerStrategy: "spread", SchedulerSample: 8, SchedulerPrioritySelect: 1, SchedulerLeastSelect: "random",
-		SchedulerMaxCreating: 1000, SchedulerMaxFailures: 5, SchedulerFailureHalfLife: 30 * time.Second,
-		LifecyclePauseGrace: 5 * time.Second, LifecycleRecheck: time.Second,
+		SchedulerStrategy: string(policy.Strategy), SchedulerSample: policy.Sample, SchedulerPrioritySelect: policy.PrioritySelectNum, SchedulerLeastSelect: string(policy.LeastSelectName),
+		SchedulerMaxCreating: 1000, SchedulerMaxFailures: policy.MaxFailures, SchedulerFailureHalfLife: policy.FailureHalfLife,
+		LifecyclePauseGrace: types.DefaultPauseGrace, LifecycleRecheck: types.DefaultExpiryRecheck,
 		NodeHeartbeat: 2 * time.Second, NodeDownAfter: 15 * time.Second,
 		DockerForwarding: true, SandboxConnections: 4096,
 		NetworkRange: "10.231.0.0/16", OverlayRange: "10.176.0.0/12", OverlayAddr: ":3006", MemberAddr: ":3007", NetworkDeny: []string{"10.0.0.0/8", "100.64.0.0/10", "172.16.0.0/12", "192.168.0.0/16"},
 		LogLevel: "info", LogFormat: "auto", ShutdownGrace: 10 * time.Second, ShutdownDeadline: types.DefaultEvacuationDeadline, ProxyDrainDelay: 5 * time.Second,
-		EventRetention: 30 * 24 * time.Hour, MaxEvents: 1_000_000, AuditRetention: 365 * 24 * time.Hour, AuditSize: 1 << 30,
+		EventRetention: types.DefaultEventRetention, MaxEvents: types.DefaultMaxEvents, AuditRetention: 365 * 24 * time.Hour, AuditSize: 1 << 30,
 	}
 }
 

@@ -58,7 +58,7 @@ func newSocket(t *testing.T) socket {
 	}
 	n, err := New(t.Context(), Config{
 		Dir: t.TempDir(), Own: fakeOwn{fake}, History: &servertest.History{}, Log: slog.New(slog.DiscardHandler),
-		Limits: cluster.Limits{SuspectAfter: time.Hour, DownAfter: 2 * time.Hour},
+		Limits: cluster.Limits{MaxTimeout: 24 * time.Hour, DefaultResources: servertest.Limits().DefaultResources, SuspectAfter: time.Hour, DownAfter: 2 * time.Hour},
 		Templates: func(context.Context, *clusterv1.TemplatesRequest) (*clusterv1.TemplatesResponse, error) {
 			return &clusterv1.TemplatesResponse{Version: "1", Templates: [][]byte{text}}, nil
 		},

@@ -33,10 +33,7 @@ const (
 	lookupWait = 3 * time.Second
 )
 
-const (
-	userAgent              = "cloister"
-	defaultResponseTimeout = 5 * time.Second
-)
+const userAgent = "cloister"
 
 // Config configures a Client.
 type Config struct {
@@ -75,7 +72,7 @@ type Client struct {
 
 // New returns a Client.
 func New(cfg Config) *Client {
-	cfg.ResponseTimeout = cmp.Or(cfg.ResponseTimeout, defaultResponseTimeout)
+	cfg.ResponseTimeout = cmp.Or(cfg.ResponseTimeout, types.DefaultRegistryTimeout)
 	return &Client{cfg: cfg}
 }
 

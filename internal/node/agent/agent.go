@@ -59,8 +59,8 @@ func New(cfg Config, d Deps) (*Agent, error) {
 	switch {
 	case d.Journal == nil || d.Engine == nil || d.Network == nil || d.Images == nil || d.Snapshots == nil || d.Disk == nil || d.Server == nil:
 		return nil, errdefs.Invalidf("agent: journal, engine, network, images, snapshots, disk and server are required")
-	case cfg.ScratchDir == "":
-		return nil, errdefs.Invalidf("agent: a scratch directory is required")
+	case cfg.ScratchDir == "" || cfg.ReportInterval <= 0:
+		return nil, errdefs.Invalidf("agent: a scratch directory and a report interval are required")
 	}
 	if d.Dial == nil {
 		d.Dial = (&net.Dialer{Timeout: 10 * time.Second}).DialContext

@@ -22,7 +22,8 @@ import (
 	"github.com/cloister-dev/cloister/internal/rpc/gen/node/v1/nodev1connect"
 )
 
-// Config holds the settings of an Agent. A zero field selects its default, if it has one.
+// Config holds the settings of an Agent. A zero field selects its default, if it has one. The defaults of the daemon's
+// settings are not repeated here.
 type Config struct {
 	// Name, Version, Architecture, Kernel and Labels describe the node when it registers.
 	Name, Version, Architecture, Kernel string
@@ -72,15 +73,14 @@ type Config struct {
 	GuestTimeout time.Duration
 	// InitTimeout limits how long a warm or resident guest takes to accept its settings, after which it is replaced. Default: 2 s.
 	InitTimeout time.Duration
-	// MaxPrestarted is the maximum number of prestarted sentries, which speed up cold starts. Default: 12. A negative value disables them.
+	// MaxPrestarted is the maximum number of prestarted sentries, which speed up cold starts.
 	MaxPrestarted int
-	// MaxResident is the maximum number of paused sandboxes kept in RAM for a minute, for fast resume. Default: none.
+	// MaxResident is the maximum number of paused sandboxes kept in RAM for a minute, for fast resume.
 	MaxResident int
 	// StopTimeout limits one attempt to stop a sandbox. Default: 20 s.
 	StopTimeout time.Duration
 
-	// WarmMin and WarmMax limit the number of warm sandboxes for each recently used image and size. Defaults: 2 and 16. A negative WarmMax
-	// disables the pool.
+	// WarmMin and WarmMax limit the number of warm sandboxes for each recently used image and size. A WarmMax of 0 disables the pool.
 	WarmMin, WarmMax int
 	// WarmKeep is how long a pool is maintained after its last use. Default: 1 h.
 	WarmKeep time.Duration
@@ -121,7 +121,7 @@ type Config struct {
 	// IdleCPUPercent is the CPU usage, in percent of a core, from which a sandbox with an idle timeout is active. With 0 or less, CPU usage
 	// is ignored.
 	IdleCPUPercent float64
-	// ReportInterval is the maximum time between reports. Default: 5 s.
+	// ReportInterval is the maximum time between reports. It is required.
 	ReportInterval time.Duration
 	// ReportDelay delays the report of a change. The response to the command has the same change, and the two would compete for the CPU.
 	ReportDelay time.Duration
@@ -188,17 +188,12 @@ func withDefaults(c Config) Config {
 	orDefault(&c.StopTimeout, 20*time.Second)
 	orDefault(&c.MaxBuilds, runtime.GOMAXPROCS(0))
 	orDefault(&c.PauseTimeout, 5*time.Minute)
-	orDefault(&c.MaxPrestarted, 12)
-	orDefault(&c.WarmMin, 2)
-	orDefault(&c.WarmMax, 16)
 	orDefault(&c.WarmKeep, time.Hour)
 	orDefault(&c.WarmIdle, time.Minute)
 	orDefault(&c.SampleInterval, 5*time.Second)
 	orDefault(&c.Samples, 360)
-	orDefault(&c.ReportInterval, 5*time.Second)
 	orDefault(&c.Retention, 10*time.Minute)
-	c.WarmMax = max(0, c.WarmMax)
-	c.WarmMin = max(0, min(c.WarmMin, c.WarmMax))
+	c.WarmMin = min(c.WarmMin, c.WarmMax)
 	return c
 }
 

@@ -161,7 +161,7 @@ func TestFiftyConcurrentCreates(t *testing.T) {
 	bubble(t, func(m *testHost) {
 		t := m.t
 		m.cfg.MaxStarting = 4
-		m.cfg.WarmMax = 8
+		m.cfg.WarmMin, m.cfg.WarmMax = 2, 8
 		m.host.SetLatency(100 * time.Millisecond)
 		var mu sync.Mutex
 		now, most := 0, 0
@@ -343,7 +343,6 @@ func TestIdempotency(t *testing.T) {
 func TestCreateRetriesKilledGuest(t *testing.T) {
 	for deaths, want := range map[int]error{2: nil, 3: errdefs.ErrUnavailable} {
 		bubble(t, func(m *testHost) {
-			m.cfg.WarmMax = -1
 			n := m.boot()
 			starts := 0
 			m.host.OnStart(func(engine.Spec) (*engine.Exit, error) {

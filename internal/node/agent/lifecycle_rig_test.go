@@ -84,7 +84,7 @@ func (w *world) check(err error) {
 
 func (w *world) startServer() {
 	w.Restart(w.t, func(cfg *server.Config) {
-		cfg.Limits.SuspectAfter, cfg.Limits.DownAfter, cfg.Log = 0, 0, w.log("server")
+		cfg.Limits, cfg.Log = servertest.Limits(), w.log("server")
 		cfg.NodeFiles = func(id types.NodeID) (*http.Client, error) {
 			dial := func(ctx context.Context, _, _ string) (net.Conn, error) { return w.peers.DialPeer(ctx, id, "") }
 			return &http.Client{Transport: &http.Transport{DialContext: dial, DisableKeepAlives: true}}, nil

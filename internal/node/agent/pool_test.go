@@ -435,3 +435,15 @@ func TestBootWithServicesClaimsNoWarmSandbox(t *testing.T) {
 		}
 	})
 }
+
+func TestPoolWithoutAMinimumShrinks(t *testing.T) {
+	bubble(t, func(m *testHost) {
+		m.cfg.WarmMin, m.cfg.WarmMax = 0, 8
+		n := m.boot()
+		n.create()
+		elapse(4 * time.Minute)
+		if ready, _ := n.pools.Count(); ready != 1 {
+			m.t.Errorf("%d warm sandboxes long after a single create; want 1", ready)
+		}
+	})
+}

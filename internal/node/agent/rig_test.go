@@ -112,7 +112,7 @@ func newTestHost(tb testing.TB) *testHost {
 		opt:    journal.Options{Capacity: times(small(), 100), NoReserve: true, OnPut: func(r *journal.Record) { checkRecord(tb, r) }},
 		engine: func(e engine.Engine) engine.Engine { return e }, saves: func(c checkpoints) checkpoints { return c },
 		network: func(f *fakeNet) network { return f }, files: func(f *fakeImages) images { return f },
-		cfg: Config{ScratchDir: "/scratch", Name: "one", WarmMax: -1, MemoryPressure: func() bool { return false }},
+		cfg: Config{ScratchDir: "/scratch", Name: "one", MaxPrestarted: 12, ReportInterval: 5 * time.Second, MemoryPressure: func() bool { return false }},
 	}
 	m.disk = &fakeDisk{}
 	m.disk.freeMiB.Store(ampleMiB)

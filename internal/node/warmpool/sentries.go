@@ -23,7 +23,7 @@ const (
 // SentryPool decides how many sentries are prestarted, and with which size. Set its fields before first use.
 type SentryPool struct {
 	Parker  engine.Prestarter // nil if the engine cannot prestart
-	Max     int               // negative disables prestarting
+	Max     int               // 0 disables prestarting
 	Timeout time.Duration     // limits one prestart
 	Log     *slog.Logger
 
@@ -73,7 +73,7 @@ type SentryState struct {
 
 // State returns the actual and desired numbers of prestarted sentries.
 func (l *SentryPool) State() SentryState {
-	if l.Parker == nil || l.Max < 0 {
+	if l.Parker == nil || l.Max == 0 {
 		return SentryState{}
 	}
 	l.mu.Lock()

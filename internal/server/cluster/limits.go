@@ -4,13 +4,14 @@ import (
 	"cmp"
 	"time"
 
+	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/image/recipe"
 )
 
 // Limits has the server's limits and defaults for requests.
 type Limits struct {
-	// MaxTimeout is the longest sandbox timeout: 24 h by default.
+	// MaxTimeout is the longest sandbox timeout.
 	MaxTimeout time.Duration
 	// EventRetention is how long the history retains events. The API only reports it.
 	EventRetention time.Duration
@@ -18,7 +19,7 @@ type Limits struct {
 	CreateDeadline time.Duration
 	// CallDeadline limits every other call to a node: 15 s by default.
 	CallDeadline time.Duration
-	// DefaultResources apply to templates that specify none: 2 CPUs, 512 MiB of memory and 4 GiB of disk by default.
+	// DefaultResources apply to templates that specify none.
 	DefaultResources types.Resources
 	// EndedFor and EndedMax limit the age and number of ended sandboxes in the index: 1 h and 10,000 by default.
 	EndedFor time.Duration
@@ -38,10 +39,10 @@ type Limits struct {
 	MaxStreams, MaxIdempotencyKeys int
 	// ReservedDisk is how many bytes uploads and disk images leave free on the server's disk.
 	ReservedDisk int64
-	// SuspectAfter and DownAfter are the heartbeat timeouts of a node: 6 s (3 heartbeats) and 15 s by default.
+	// SuspectAfter and DownAfter are the heartbeat timeouts of a node.
 	SuspectAfter time.Duration
 	DownAfter    time.Duration
-	// SnapshotReplicas is how many nodes store a paused sandbox's checkpoint, including its own: 2 by default. 1 disables replication.
+	// SnapshotReplicas is how many nodes store a paused sandbox's checkpoint, including its own. 1 disables replication.
 	SnapshotReplicas int
 	// Bucket means that nodes also store checkpoints in a bucket.
 	Bucket bool
@@ -57,9 +58,16 @@ type Limits struct {
 	Standalone bool
 }
 
-// WithDefaults returns l with defaults for its zero fields.
+// Check returns ErrInvalid if a limit is missing whose default is that of a setting.
+func (l Limits) Check() error {
+	if l.MaxTimeout <= 0 || l.DefaultResources == (types.Resources{}) || l.SuspectAfter <= 0 || l.DownAfter <= 0 || l.SnapshotReplicas <= 0 {
+		return errdefs.Invalidf("limits: the maximum timeout, default resources, heartbeat timeouts and snapshot replicas are required")
+	}
+	return nil
+}
+
+// WithDefaults returns l with defaults for the zero fields that no setting controls.
 func (l Limits) WithDefaults() Limits {
-	l.MaxTimeout = cmp.Or(l.MaxTimeout, 24*time.Hour)
 	l.CreateDeadline = cmp.Or(l.CreateDeadline, 55*time.Second)
 	l.CallDeadline = cmp.Or(l.CallDeadline, 15*time.Second)
 	l.EndedFor = cmp.Or(l.EndedFor, time.Hour)
@@ -67,10 +75,6 @@ func (l Limits) WithDefaults() Limits {
 	l.MaxBuilds = cmp.Or(l.MaxBuilds, 20)
 	l.MaxUpload = cmp.Or(l.MaxUpload, recipe.MaxArchive)
 	l.MaxUploads = cmp.Or(l.MaxUploads, 32<<30)
-	l.SuspectAfter = cmp.Or(l.SuspectAfter, 6*time.Second)
-	l.DownAfter = cmp.Or(l.DownAfter, 15*time.Second)
-	l.SnapshotReplicas = cmp.Or(l.SnapshotReplicas, 2)
-	l.DefaultResources = cmp.Or(l.DefaultResources, types.Resources{MilliCPU: 2000, MemoryBytes: 512 << 20, DiskBytes: 4 << 30})
 	return l
 }
 

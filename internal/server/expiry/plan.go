@@ -65,10 +65,10 @@ type Policy struct {
 // WithDefaults returns p with defaults for its zero fields.
 func (p Policy) WithDefaults() Policy {
 	if p.PauseGrace == 0 {
-		p.PauseGrace = 5 * time.Second
+		p.PauseGrace = types.DefaultPauseGrace
 	}
 	if p.Recheck == 0 {
-		p.Recheck = time.Second
+		p.Recheck = types.DefaultExpiryRecheck
 	}
 	return p
 }

@@ -39,11 +39,6 @@ type Config struct {
 	Replicated bool
 }
 
-const (
-	defaultMaxAge    = 30 * 24 * time.Hour
-	defaultMaxEvents = 1_000_000
-)
-
 // History stores events and usage.
 type History struct {
 	cfg   Config
@@ -76,10 +71,10 @@ func Open(ctx context.Context, cfg Config) (*History, error) {
 		return nil, errdefs.Invalidf("history: a path and a logger are required")
 	}
 	if cfg.MaxAge == 0 {
-		cfg.MaxAge = defaultMaxAge
+		cfg.MaxAge = types.DefaultEventRetention
 	}
 	if cfg.MaxEvents == 0 {
-		cfg.MaxEvents = defaultMaxEvents
+		cfg.MaxEvents = types.DefaultMaxEvents
 	}
 	h := &History{
 		cfg: cfg, capacity: semaphore.NewWeighted(maxQueued), queue: make(chan *batch, maxQueued), stopped: make(chan struct{}),

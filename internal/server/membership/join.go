@@ -65,12 +65,6 @@ type nodeRemover interface {
 	Evict(ctx context.Context, n cluster.Node, force, away bool) error
 }
 
-// defaultCertificateTTL is the default lifetime of a member certificate.
-const defaultCertificateTTL = 24 * time.Hour
-
-// defaultGrace is the default time after its certificate expired in which a member can reconnect without a token.
-const defaultGrace = 7 * 24 * time.Hour
-
 // admission has the dependencies and state for admitting members. Without them, the cluster is a single host.
 type admission struct {
 	authority Authority
@@ -93,8 +87,8 @@ func newAdmission(cfg *Config) *admission {
 		authority: cfg.Authority, members: cfg.Store, gate: cfg.Gate, ttl: cfg.CertificateTTL, grace: cfg.CertificateGrace,
 		leavers: make(chan types.Member, maxLeavers), renewals: renewals{forced: make(map[types.Member]bool), trust: make(map[types.Member]string)},
 	}
-	j.ttl = cmp.Or(j.ttl, defaultCertificateTTL)
-	j.grace = cmp.Or(j.grace, defaultGrace)
+	j.ttl = cmp.Or(j.ttl, types.DefaultCertificateTTL)
+	j.grace = cmp.Or(j.grace, types.DefaultCertificateGrace)
 	return j
 }
 

@@ -12,7 +12,6 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/types"
 	agentv1 "github.com/cloister-dev/cloister/internal/rpc/gen/agent/v1"
 	"github.com/cloister-dev/cloister/internal/server"
-	"github.com/cloister-dev/cloister/internal/server/cluster"
 	"github.com/cloister-dev/cloister/internal/server/nodes"
 	"github.com/cloister-dev/cloister/internal/server/sandboxes"
 	"github.com/cloister-dev/cloister/internal/server/servertest"
@@ -33,7 +32,7 @@ func runUntil(t *testing.T, c *servertest.Cluster) (stop func()) {
 }
 
 // unreplicated sets the default heartbeat timeouts and disables replication.
-func unreplicated(cfg *server.Config) { cfg.Limits = cluster.Limits{SnapshotReplicas: 1} }
+func unreplicated(cfg *server.Config) { servertest.DefaultLimits(cfg); cfg.Limits.SnapshotReplicas = 1 }
 
 // newUnconfirmedMove returns a pair whose second node received the sandbox, but whose responses were lost before it went offline. The sandbox
 // continues on the first node. With halfway, the server stopped mid-move instead, and the sandbox waits.

@@ -13,7 +13,6 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/types"
 	agentv1 "github.com/cloister-dev/cloister/internal/rpc/gen/agent/v1"
 	"github.com/cloister-dev/cloister/internal/server"
-	"github.com/cloister-dev/cloister/internal/server/cluster"
 	"github.com/cloister-dev/cloister/internal/server/nodes"
 	"github.com/cloister-dev/cloister/internal/server/servertest"
 )
@@ -175,7 +174,8 @@ func TestBucketIsCleared(t *testing.T) {
 
 // withBucket replicates paused sandboxes only to a bucket.
 func withBucket(cfg *server.Config) {
-	cfg.Limits = cluster.Limits{Bucket: true, SnapshotReplicas: 1}
+	servertest.DefaultLimits(cfg)
+	cfg.Limits.Bucket, cfg.Limits.SnapshotReplicas = true, 1
 }
 
 // TestBucketIsClearedByTheNextServer stops the server before a deletion from the bucket, or during an upload.
@@ -312,7 +312,10 @@ func TestOldNodeDoesNotWeakenEncryption(t *testing.T) {
 
 func TestConcurrentCopiesAreBothRecorded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c, other := servertest.NewCluster(t, func(cfg *server.Config) { cfg.Limits = cluster.Limits{Bucket: true, SnapshotReplicas: 2} }), servertest.NewNode("bbbbbb")
+		c, other := servertest.NewCluster(t, func(cfg *server.Config) {
+			servertest.DefaultLimits(cfg)
+			cfg.Limits.Bucket, cfg.Limits.SnapshotReplicas = true, 2
+		}), servertest.NewNode("bbbbbb")
 		servertest.MustPause(t, c, servertest.MustCreate(t, c, servertest.MinuteRequest()).ID)
 		c.Join(t, other)
 		servertest.Run(t, c)

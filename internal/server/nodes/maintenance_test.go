@@ -14,7 +14,6 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/types"
 	agentv1 "github.com/cloister-dev/cloister/internal/rpc/gen/agent/v1"
 	"github.com/cloister-dev/cloister/internal/server"
-	"github.com/cloister-dev/cloister/internal/server/cluster"
 	"github.com/cloister-dev/cloister/internal/server/nodes"
 	"github.com/cloister-dev/cloister/internal/server/sandboxes"
 	"github.com/cloister-dev/cloister/internal/server/servertest"
@@ -109,7 +108,7 @@ func TestStoppedNodeIsDownInTheEnd(t *testing.T) {
 
 func TestStopDoesNotExtendALongTimeout(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := servertest.NewCluster(t, func(cfg *server.Config) { cfg.Limits = cluster.Limits{DownAfter: time.Minute} })
+		c := servertest.NewCluster(t, func(cfg *server.Config) { servertest.DefaultLimits(cfg); cfg.Limits.DownAfter = time.Minute })
 		servertest.Run(t, c)
 		announceStop(t, c, c.Node)
 		if servertest.Disconnect(t, c, c.Node, 62*time.Second); !c.Cluster.Nodes.IsDown(c.Node.ID) {

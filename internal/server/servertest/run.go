@@ -8,6 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/server"
 	"github.com/cloister-dev/cloister/internal/server/cluster"
 )
@@ -52,8 +53,16 @@ func Disconnect(t *testing.T, c *Cluster, n *Node, d time.Duration, others ...*N
 	}
 }
 
-// DefaultLimits restores the default limits, including the heartbeat timeouts that NewCluster disables.
-func DefaultLimits(cfg *server.Config) { cfg.Limits = cluster.Limits{} }
+// Limits returns the limits that the tests assume.
+func Limits() cluster.Limits {
+	return cluster.Limits{
+		MaxTimeout: 24 * time.Hour, DefaultResources: types.Resources{MilliCPU: 2000, MemoryBytes: 512 << 20, DiskBytes: 4 << 30},
+		SuspectAfter: 6 * time.Second, DownAfter: 15 * time.Second, SnapshotReplicas: 2,
+	}
+}
+
+// DefaultLimits restores Limits, including the heartbeat timeouts that NewCluster disables.
+func DefaultLimits(cfg *server.Config) { cfg.Limits = Limits() }
 
 // WithLeases stores the presence of nodes and proxies, as a real server does. The server must then run.
 func WithLeases(cfg *server.Config) { cfg.Presences = cfg.Store.MemberRecords }

@@ -86,11 +86,11 @@ func (c *Cluster) Restart(tb testing.TB, change func(*server.Config)) {
 		Store: st, Templates: st, Nodes: st, Settings: st, Policies: st, Pins: st, Secrets: st, Keys: c.Keys(),
 		Agents: c.Agents, History: c.History, Usage: c.History, NetworkRange: netip.MustParsePrefix("10.176.0.0/12"),
 		Log: slog.New(slog.DiscardHandler), Random: rand.NewPCG(1, 2), UploadDir: c.uploads, Webhooks: webhook.Dir(filepath.Join(c.uploads, "webhooks")),
-		ImageDir: filepath.Join(c.uploads, "images"), Lookup: lookup,
-		// Fake nodes report only when a test tells them to, so disable the heartbeat timeouts.
-		Limits: cluster.Limits{SuspectAfter: 24 * time.Hour, DownAfter: 48 * time.Hour},
-		About:  cluster.About{Version: "test", APIURL: "http://api.test", ProxyURL: "http://proxy.test"},
+		ImageDir: filepath.Join(c.uploads, "images"), Lookup: lookup, Limits: Limits(),
+		About: cluster.About{Version: "test", APIURL: "http://api.test", ProxyURL: "http://proxy.test"},
 	}
+	// Fake nodes report only when a test tells them to, so disable the heartbeat timeouts.
+	cfg.Limits.SuspectAfter, cfg.Limits.DownAfter = 24*time.Hour, 48*time.Hour
 	if change != nil {
 		change(&cfg)
 	}

@@ -19,7 +19,6 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/image/recipe"
 	"github.com/cloister-dev/cloister/internal/server"
-	"github.com/cloister-dev/cloister/internal/server/cluster"
 	"github.com/cloister-dev/cloister/internal/server/servertest"
 	"github.com/cloister-dev/cloister/internal/server/templates"
 )
@@ -183,7 +182,7 @@ func TestNewLeaderFetchesUploads(t *testing.T) {
 // TestQueuedBuildIgnoresADeadNode has a build that no node can have, so the next server need not ask the one that is down.
 func TestQueuedBuildIgnoresADeadNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		oneSlot := func(cfg *server.Config) { cfg.Limits = cluster.Limits{MaxBuilds: 1} }
+		oneSlot := func(cfg *server.Config) { servertest.DefaultLimits(cfg); cfg.Limits.MaxBuilds = 1 }
 		c, dead := servertest.NewCluster(t, oneSlot), servertest.NewNode("bbbbbb")
 		stop := servertest.RunServer(t, c.Server)
 		startBuild(t, c, "running", servertest.RecipeFrom("dir:/a"))

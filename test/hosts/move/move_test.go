@@ -127,7 +127,7 @@ func newNode(tb testing.TB, third byte) *node {
 	n.must(err)
 	scratch := filepath.Join(dir, "scratch")
 	n.must(os.Mkdir(scratch, 0o700))
-	n.Agent, err = agent.New(agent.Config{ScratchDir: scratch, GuestArgs: []string{"/bin/guest"}, WarmMax: -1}, agent.Deps{
+	n.Agent, err = agent.New(agent.Config{ScratchDir: scratch, GuestArgs: []string{"/bin/guest"}, MaxPrestarted: 12, ReportInterval: 5 * time.Second}, agent.Deps{
 		Disk:    pressure.NewDisk(pressure.DiskConfig{Storage: loopfs.Settings{DataDir: dir}, ScratchDir: scratch}),
 		Journal: jr, Engine: eng, Network: between, Images: n.images, Snapshots: saves, Server: server{}, Peers: peers{}, Logger: log,
 	})

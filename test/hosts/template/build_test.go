@@ -117,7 +117,7 @@ func start(t *testing.T) *node {
 	saves, err := checkpoint.New(filepath.Join(dir, "snapshots"), log)
 	must(t, err)
 	a, err := agent.New(agent.Config{
-		Name: "builder", ScratchDir: filepath.Join(dir, "scratch"), FilesDir: filepath.Join(dir, "files"), WarmMax: -1, Resolvers: func() []netip.Addr { return resolvers },
+		Name: "builder", ScratchDir: filepath.Join(dir, "scratch"), FilesDir: filepath.Join(dir, "files"), MaxPrestarted: 12, ReportInterval: 5 * time.Second, Resolvers: func() []netip.Addr { return resolvers },
 	}, agent.Deps{
 		Disk:    pressure.NewDisk(pressure.DiskConfig{Storage: loopfs.Settings{DataDir: dir}, ScratchDir: filepath.Join(dir, "scratch")}),
 		Journal: jr, Engine: eng, Network: between, Images: images, Snapshots: saves, Server: server{}, Registerer: prometheus.NewRegistry(), Logger: log,
