@@ -182,22 +182,8 @@ func New(ctx context.Context, cfg Config) (*Server, error) {
 	if err != nil {
 		return nil, err
 	}
-	known, err := cfg.Nodes.Nodes(ctx)
-	if err != nil {
-		return nil, fmt.Errorf("read the known nodes: %w", err)
-	}
-	wanted, err := cfg.Settings.NodeSettings(ctx)
-	if err != nil {
-		return nil, fmt.Errorf("read node settings: %w", err)
-	}
-	cfg.Random = cmp.Or[scheduler.Source](cfg.Random, rand.NewPCG(rand.Uint64(), rand.Uint64())) //nolint:gosec // only balances load
 	s := &Server{Webhooks: webhook.New(webhook.Config{Records: cfg.Webhooks, History: cfg.History, Outbound: cfg.Outbound, Log: cfg.Log}), Watch: watch.New()}
-	s.Cluster, err = cluster.New(ctx, cluster.Config{
-		Agents: cfg.Agents, History: s.Watch.Watch(s.Webhooks.Watch(cfg.History)), Log: cfg.Log, Limits: cfg.Limits.WithDefaults(), About: cfg.About, Policy: cfg.Policy, Random: cfg.Random,
-		Store: cfg.Store, Replicated: cfg.Replicated, Nodes: known, Settings: wanted, CopySecret: keys.copies,
-		GrantSecret: keys.grants,
-	})
-	if err != nil {
+	if err := s.loadCluster(ctx, &cfg, &keys); err != nil {
 		return nil, err
 	}
 	records := limitRecords(cfg.Store, s.Cluster)
@@ -237,6 +223,24 @@ func New(ctx context.Context, cfg Config) (*Server, error) {
 	s.connectCallbacks()
 	s.Ceilings = ceiling.New(ctx, ceiling.Config{Cluster: s.Cluster, Sandboxes: s.Sandboxes, VMs: s.VMs})
 	return s, errors.Join(s.Routing.Load(ctx, cfg.Store), s.loadRestore(ctx, &cfg), s.loadRetention(ctx, &cfg))
+}
+
+func (s *Server) loadCluster(ctx context.Context, cfg *Config, keys *secretSet) error {
+	known, err := cfg.Nodes.Nodes(ctx)
+	if err != nil {
+		return fmt.Errorf("read the known nodes: %w", err)
+	}
+	wanted, err := cfg.Settings.NodeSettings(ctx)
+	if err != nil {
+		return fmt.Errorf("read node settings: %w", err)
+	}
+	cfg.Random = cmp.Or[scheduler.Source](cfg.Random, rand.NewPCG(rand.Uint64(), rand.Uint64())) //nolint:gosec // only balances load
+	s.Cluster, err = cluster.New(ctx, cluster.Config{
+		Agents: cfg.Agents, History: s.Watch.Watch(s.Webhooks.Watch(cfg.History)), Log: cfg.Log, Limits: cfg.Limits.WithDefaults(), About: cfg.About, Policy: cfg.Policy, Random: cfg.Random,
+		Store: cfg.Store, Replicated: cfg.Replicated, Nodes: known, Settings: wanted, CopySecret: keys.copies,
+		GrantSecret: keys.grants,
+	})
+	return err
 }
 
 func (s *Server) setUpTemplates(cfg *Config, uploadSecret []byte) {

@@ -15,15 +15,17 @@ type Level int
 const (
 	// CurrentLevel is the level of this build.
 	CurrentLevel Level = 5
-	// ClusterLevel is the level of the newest feature that needs a finished upgrade. ClusterRelease is the first release of that level.
-	ClusterLevel   Level = 5
-	ClusterRelease       = "0.5.0"
+	// ClusterLevel is the level of the newest feature that needs a finished upgrade.
+	ClusterLevel Level = 5
+	// ClusterRelease is the first release of ClusterLevel.
+	ClusterRelease = "0.5.0"
 )
 
 // Feature is something that the hosts of some supported release lack.
 type Feature uint8
 
-// The features. Append new ones, because records store their numbers.
+// The features. Append new ones, because records store their numbers. Those that Cluster.Allows or Cluster.Finished checks need a finished
+// upgrade, because they rule out a return to an older release.
 const (
 	FeatureEgressRules Feature = iota
 	FeatureBuildStages
@@ -40,8 +42,6 @@ const (
 	FeatureLiveMount
 	FeatureUnmount
 	FeatureCauses
-
-	// These need a finished upgrade, because they rule out a return to an older release.
 	FeatureIncrementalCheckpoints
 	FeatureBucketImages
 	FeatureChunkDigests

@@ -74,12 +74,8 @@ func newTestStore(tb testing.TB) *Store {
 // onBothBackends makes a test part of the conformance suite: it runs on etcd, and on the in-memory backend of the server's tests.
 func onBothBackends(t *testing.T, test func(*testing.T, *Store)) {
 	t.Helper()
-	t.Run("etcd", func(t *testing.T) {
-		t.Parallel()
-		test(t, newTestStore(t))
-	})
+	t.Run("etcd", func(t *testing.T) { test(t, newTestStore(t)) })
 	t.Run("memory", func(t *testing.T) {
-		t.Parallel()
 		s, err := OpenEphemeral(memetcd.New().Client(), slog.New(slog.NewTextHandler(t.Output(), nil)))
 		if err != nil {
 			t.Fatal(err)
