@@ -78,7 +78,7 @@ func (s *server) serveWarmUp(ctx context.Context, c *codeContext, k *kernel.Kern
 		time.Sleep(warmUpDelay) //nolint:forbidigo // The caller has already disconnected.
 		// This fails if the sandbox has been claimed, or is the copy of a user's sandbox.
 		if env, err := s.sandboxEnv(ctx, ""); err == nil {
-			out := startResponse(w)
+			out := startResponse(w, "python")
 			defer out.end()
 			c.warmUp(ctx, k, env, out)
 		}

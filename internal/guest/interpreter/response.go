@@ -16,6 +16,8 @@ const (
 	// flushDelay lets a short cell respond in one packet, and joins the writes of one print.
 	flushDelay = 20 * time.Millisecond
 	maxJoined  = 1 << 20
+	// maxSplit is the most text whose newlines are split off. Two messages per line would slow down a loop that prints.
+	maxSplit = 1 << 10
 )
 
 // line is one message of a response.
@@ -24,6 +26,8 @@ type line map[string]any
 // response streams the outputs of a cell as lines of JSON. It ignores write errors, because they also cancel the request.
 type response struct {
 	failed bool // the SDKs expect at most one error
+	// splitNewlines makes each printed newline a message of its own, as E2B's Java kernel does.
+	splitNewlines bool
 
 	mu        sync.Mutex
 	w         http.ResponseWriter // nil after the end
@@ -33,9 +37,9 @@ type response struct {
 	printed   []byte // not yet written
 }
 
-func startResponse(w http.ResponseWriter) *response {
+func startResponse(w http.ResponseWriter, language string) *response {
 	w.Header().Set("Content-Type", "application/x-ndjson")
-	r := &response{w: w, unflushed: true}
+	r := &response{w: w, unflushed: true, splitNewlines: language == "java"}
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.timer = time.AfterFunc(flushDelay, r.flush)
@@ -82,10 +86,16 @@ func (r *response) print(stream, text string) {
 
 // writePrinted requires mu.
 func (r *response) writePrinted() {
-	if len(r.printed) > 0 {
-		_ = json.NewEncoder(r.w).Encode(line{"type": r.stream, "text": string(r.printed), "timestamp": time.Now().UnixNano()})
-		r.printed = r.printed[:0]
+	split := r.splitNewlines && len(r.printed) <= maxSplit
+	for text := string(r.printed); text != ""; {
+		end := len(text)
+		if i := strings.IndexByte(text, '\n'); split && i >= 0 {
+			end = max(i, 1)
+		}
+		_ = json.NewEncoder(r.w).Encode(line{"type": r.stream, "text": text[:end], "timestamp": time.Now().UnixNano()})
+		text = text[end:]
 	}
+	r.printed = r.printed[:0]
 }
 
 func (r *response) end() {

@@ -132,7 +132,7 @@ func (s *server) execute(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
-	out := startResponse(w)
+	out := startResponse(w, c.Language)
 	defer out.end()
 	c.run(r.Context(), &req, env, out)
 	return nil

@@ -128,6 +128,10 @@ for (const [language, code] of Object.entries(languages)) {
   }, { envs: { V: 'of the sandbox' } })
 }
 
+interpreterTest("Java's println yields its text and its newline, as on E2B", async (s) => {
+  assert.deepEqual((await s.runCode('System.out.println("a")', { language: 'java' })).logs.stdout, ['a', '\n'])
+})
+
 interpreterTest('JavaScript and TypeScript import, await and redeclare', async (s) => {
   await s.files.write('own.mjs', 'export default 2')
   for (const language of ['js', 'ts']) {
