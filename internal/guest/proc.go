@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"os"
 	"sync"
 	"sync/atomic"
@@ -41,7 +42,9 @@ type proc struct {
 	outputs []*os.File
 	kinds   []outputKind
 	killed  atomic.Bool
-	timeout *time.Timer // kills the process; nil without a deadline
+	timeout *time.Timer // calls expire; nil without a deadline
+	// expired is set at the deadline. detached means that the process had exited by then, and that its children keep running.
+	expired, detached atomic.Bool
 
 	// exited is closed after the process is reaped and status is set. done is closed after the end event is published.
 	exited    chan struct{}
@@ -161,7 +164,7 @@ func (p *proc) pump(ended func(*proc)) {
 // copyOut reads one output until it ends, or falls silent after the exit.
 func (p *proc) copyOut(i int) {
 	f, kind := p.outputs[i], p.kinds[i]
-	defer f.Close() //nolint:errcheck // It was only read.
+	defer p.release(f)
 	buf := make([]byte, outputChunk)
 	for {
 		n, err := f.Read(buf)
@@ -171,9 +174,34 @@ func (p *proc) copyOut(i int) {
 		if err != nil {
 			return // EOF, a terminal without processes, or the deadline
 		}
-		if p.hasExited() {
+		if p.hasExited() && !p.expired.Load() {
 			p.limitOutputWait()
 		}
+	}
+}
+
+// release closes an output. That of a detached process is discarded until its children close it, so that they get no SIGPIPE.
+func (p *proc) release(output *os.File) {
+	if !p.detached.Load() {
+		_ = output.Close() // it was only read
+		return
+	}
+	go func() {
+		defer output.Close() //nolint:errcheck // likewise
+		for err := os.ErrDeadlineExceeded; errors.Is(err, os.ErrDeadlineExceeded); {
+			_ = output.SetReadDeadline(time.Time{})
+			_, err = io.Copy(io.Discard, output)
+		}
+	}()
+}
+
+// expire ends a command at its deadline. Like E2B's envd, it kills only the command's own process, and stops waiting for output.
+func (p *proc) expire(r *reaper) {
+	p.killed.Store(true)
+	p.expired.Store(true)
+	if !r.killAlone(p.pid) {
+		p.detached.Store(p.tty == nil)
+		p.limitOutputWait()
 	}
 }
 

@@ -380,6 +380,33 @@ func TestTimeoutKills(t *testing.T) {
 	}
 }
 
+func TestTimeoutSparesChildren(t *testing.T) {
+	for script, status := range map[string]string{
+		"sleep 1000 & echo $! >$PID; wait":                                                "signal: killed",
+		"while echo log; do sleep 0.01; done & echo $! >$PID":                             "exit status 0",
+		"{ trap '' PIPE; while :; do echo log; sleep 0.01; done; } & echo $! >$PID; wait": "signal: killed",
+	} {
+		t.Run(script, func(t *testing.T) {
+			t.Parallel()
+			a, file := newAgent(t), filepath.Join(t.TempDir(), "pid")
+			ctx, cancel := context.WithTimeout(t.Context(), 3*time.Second)
+			defer cancel()
+			s := a.start(ctx, t, bash("PID='"+file+"'; "+script))
+			for s.stream.Receive() {
+			}
+			if r, err := connectTo(t, a.proc, byPID(s.pid)); err != nil || r.end.GetStatus() != status {
+				t.Errorf("end %v, %v", r.end, err)
+			}
+			_, text, _ := a.run(t, "sleep 0.3; cat '"+file+"'") // time for a SIGPIPE
+			var child int
+			if _, err := fmt.Sscan(text, &child); err != nil || !alive(child) {
+				t.Fatalf("child %q did not survive: %v", text, err)
+			}
+			must(t, syscall.Kill(child, syscall.SIGKILL))
+		})
+	}
+}
+
 func TestDisconnectDoesNotKill(t *testing.T) {
 	a := newAgent(t)
 	req := bash("read -r line < gate; echo got $line; exit 4")

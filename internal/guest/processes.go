@@ -49,7 +49,7 @@ func (t *processes) start(ctx context.Context, c *command) (*subscriber, error) 
 	p.hub = &hub{pid: p.pid}
 	sub := p.hub.subscribe(0, attemptOf(ctx) != nil)
 	if deadline, ok := ctx.Deadline(); ok {
-		p.timeout = time.AfterFunc(time.Until(deadline), func() { _ = p.kill(t.reaper) }) // there is no caller to report an error to
+		p.timeout = time.AfterFunc(time.Until(deadline), func() { p.expire(t.reaper) })
 	}
 	t.mu.Lock()
 	t.live[p] = struct{}{}

@@ -72,6 +72,17 @@ func (r *reaper) signal(pid int, sig syscall.Signal) (bool, error) {
 	return true, err
 }
 
+// killAlone kills a child without its process group. It returns false if the child has already been reaped.
+func (r *reaper) killAlone(pid int) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	_, ok := r.children[pid]
+	if ok {
+		_ = syscall.Kill(pid, syscall.SIGKILL) // cannot fail before it is reaped
+	}
+	return ok
+}
+
 // run reaps children on SIGCHLD until ctx is done.
 func (r *reaper) run(ctx context.Context) {
 	changed := make(chan os.Signal, 1)
