@@ -62,7 +62,7 @@ func (tc templateCommands) readImageList(file string) ([]imagename.Name, error) 
 		return nil, fmt.Errorf("%s: %w", file, cmp.Or(err, errors.New("found no image; expected one name on each line, such as python:3.13")))
 	}
 	for _, title := range titles {
-		_, _ = fmt.Fprintf(tc.Err, "%s: skipping the title %.100q\n", file, title)
+		_, _ = fmt.Fprintf(tc.Err, "%s: skipping the title or comment %.100q\n", file, title)
 	}
 	return names, nil
 }
