@@ -2,6 +2,7 @@ package main
 
 import (
 	"time"
+	"unsafe"
 
 	"golang.org/x/sys/unix"
 )
@@ -35,7 +36,10 @@ func clockProbes() probes {
 				report(unix.ClockGetres(clock, new(unix.Timespec)))
 			}
 		},
-		"tai": func() { report(unix.ClockGettime(unix.CLOCK_TAI, new(unix.Timespec))) },
+		"tai": func() {
+			report(unix.ClockGettime(unix.CLOCK_TAI, new(unix.Timespec)), unix.ClockNanosleep(unix.CLOCK_TAI, 0, &unix.Timespec{Nsec: 1}, nil))
+			report(call(unix.SYS_TIMER_CREATE, unix.CLOCK_TAI, 0, uintptr(unsafe.Pointer(new(int32))))) //nolint:gosec // a timer_t
+		},
 		"timers": func() {
 			for _, clock := range []int32{unix.CLOCK_REALTIME, unix.CLOCK_MONOTONIC, unix.CLOCK_BOOTTIME} {
 				fd, end := must(unix.TimerfdCreate(int(clock), 0)), now(clock)+5*time.Millisecond

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"errors"
 	"os"
 	"unsafe"
 
@@ -25,6 +26,12 @@ func featureProbes() probes {
 		"fanotify":     func() { report(errorOf(unix.FanotifyInit(0, 0))) },
 		"dnotify": func() {
 			report(errorOf(unix.FcntlInt(uintptr(must(unix.Open(".", unix.O_RDONLY, 0))), unix.F_NOTIFY, 0)))
+		},
+		"fixed-addresses": func() { report(call(unix.SYS_PERSONALITY, 0x40000, 0, 0)) }, // ADDR_NO_RANDOMIZE
+		"message-queues": func() {
+			name := unsafe.Pointer(must(unix.BytePtrFromString("probe"))) //nolint:gosec // a C string
+			fd, _, _ := unix.Syscall6(unix.SYS_MQ_OPEN, uintptr(name), unix.O_CREAT|unix.O_RDWR, 0o600, 0, 0, 0)
+			report(errors.Join(call(unix.SYS_MQ_UNLINK, uintptr(name), 0, 0), call(unix.SYS_MQ_NOTIFY, fd, 0, 0)))
 		},
 		"watchpoints": func() { report(errorOf(setWatchpoint())) },
 		"xattr":       func() { report(unix.Fsetxattr(create("f"), "user.a", []byte("b"), 0)) },

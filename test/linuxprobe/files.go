@@ -2,6 +2,7 @@ package main
 
 import (
 	"encoding/binary"
+	"errors"
 	"os"
 	"strings"
 	"time"
@@ -75,6 +76,7 @@ func fileProbes() probes {
 		}),
 		"times-set": setTimes, "hard-links": hardLinks, "link-locks": linkLocks, "entry-inodes": entryInodes, "modes": modes, "names": nameErrors,
 		"sparse-size": func() { report(fstat(sparse()).Blocks * 512 / extent) }, "sparse-seek": seekHoles, "sparse-punch": punchHole,
+		"default-acl":     defaultACL,
 		"directory-links": func() { report(os.Mkdir("d", 0o700), stat(".").Nlink) },
 		"tmpfile":         func() { report(errorOf(unix.Open(".", unix.O_TMPFILE|unix.O_RDWR, 0o600))) },
 		"times-1969": func() {
@@ -91,6 +93,23 @@ func fileProbes() probes {
 			create("g")
 			report(unix.Renameat2(unix.AT_FDCWD, "f", unix.AT_FDCWD, "g", unix.RENAME_EXCHANGE), stat("f").Size)
 		},
+	}
+}
+
+// defaultACL reports the modes of new files in a directory whose default ACL replaces the umask, and then of those elsewhere.
+func defaultACL() {
+	acl := binary.LittleEndian.AppendUint32(nil, 2)
+	for _, entry := range [][2]uint32{{0x7_0001, 0}, {0x7_0002, 1234}, {0x7_0004, 0}, {0x7_0010, 0}, {0x0_0020, 0}} { // u::rwx,u:1234:rwx,g::rwx,m::rwx,o::-
+		acl = binary.LittleEndian.AppendUint32(binary.LittleEndian.AppendUint32(acl, entry[0]), entry[1])
+	}
+	check(os.Mkdir("d", 0o700))
+	check(unix.Setxattr("d", "system.posix_acl_default", acl, 0))
+	check(errors.Join(unix.Mkdir("d/sub/", 0o777), unix.Mkfifo("d/sub/fifo", 0o666), os.Symlink("../linked", "d/link")))
+	for _, name := range []string{"d/file", "d/link", "outside"} {
+		create(name)
+	}
+	for _, name := range []string{"d/file", "d/sub", "d/sub/fifo", "linked", "outside"} {
+		report(os.FileMode(stat(name).Mode).Perm())
 	}
 }
 

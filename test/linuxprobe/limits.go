@@ -3,6 +3,7 @@ package main
 import (
 	"os"
 	"syscall"
+	"unsafe"
 
 	"golang.org/x/sys/unix"
 )
@@ -49,6 +50,8 @@ func limitProbes() probes {
 		"negative-pid": func() { report(unix.Prlimit(-1, unix.RLIMIT_AS, nil, new(unix.Rlimit))) },
 		"scheduler": func() {
 			report(call(unix.SYS_SCHED_GET_PRIORITY_MIN, 99, 0, 0), call(unix.SYS_SCHED_SETPARAM, 0, 0, 0), call(unix.SYS_SCHED_RR_GET_INTERVAL, 0, 0, 0))
+			highest, _, _ := unix.Syscall(unix.SYS_SCHED_GET_PRIORITY_MAX, unix.SCHED_FIFO, 0, 0)
+			report(highest, call(unix.SYS_SCHED_SETPARAM, 0, uintptr(unsafe.Pointer(new(int32))), 0)) //nolint:gosec // struct sched_param
 		},
 		"nice": func() {
 			check(unix.Setpriority(unix.PRIO_PROCESS, os.Getpid(), 19))

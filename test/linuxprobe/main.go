@@ -35,7 +35,7 @@ func allProbes() probes {
 	all := probes{}
 	for area, sets := range map[string][]probes{
 		"tty": {keyProbes(), outputProbes(), terminalProbes()}, "job": {jobProbes()}, "signal": {signalProbes()}, "file": {fileProbes()},
-		"clock": {clockProbes()}, "limit": {limitProbes()}, "proc": {procProbes()}, "feature": {featureProbes()},
+		"clock": {clockProbes()}, "limit": {limitProbes()}, "proc": {procProbes()}, "feature": {featureProbes()}, "socket": {socketProbes()},
 	} {
 		for _, set := range sets {
 			for name, probe := range set {

@@ -67,6 +67,9 @@ func procProbes() probes {
 		"fdinfo":        hasRows("self/fdinfo/0", "pos flags mnt_id"),
 		"locks":         hasRows("locks", ""),
 		"process":       describeProcess,
+		"core-filter": func() {
+			report(must(strconv.ParseUint(strings.TrimSpace(procFile(os.Getpid(), "coredump_filter")), 16, 32)) & 3)
+		},
 		"mount": func() {
 			check(os.Mkdir("proc", 0o700))
 			report(unix.Mount("probe", "proc", "proc", 0, ""), errorOf(os.ReadFile("proc/vmstat")), unix.Unmount("proc", unix.MNT_DETACH))

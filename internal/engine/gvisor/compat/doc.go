@@ -6,11 +6,17 @@ package compat
 
 import "gvisor.dev/gvisor/pkg/state"
 
-// Install applies all patches. Call it before the kernel is created.
+// Install applies the patches. Call it before the kernel is created.
 func Install() {
 	installRouteProtocol()
 	correctCalls()
 	installWrites()
 	state.Register((*networks)(nil))
 	state.Register((*procfs)(nil))
+}
+
+// InstallFiles applies the patches to the calls that open or create a file. Call it after any package has replaced those.
+func InstallFiles() {
+	installUmask()
+	WrapNamed(listUDP6, "open", "openat", "openat2")
 }

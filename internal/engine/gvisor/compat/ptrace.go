@@ -13,6 +13,17 @@ const (
 	debugEnable  = 0xff
 )
 
+// defaultCoreFilter gives the descendants of PID 1 the coredump_filter of Linux. With gVisor's 0, gdb's gcore saves no memory.
+func defaultCoreFilter(call kernel.SyscallFn) kernel.SyscallFn {
+	const linuxDefault = 0x33
+	return func(t *kernel.Task, n uintptr, args arch.SyscallArguments) (uintptr, *kernel.SyscallControl, error) {
+		if t.GetCoredumpFilter() == 0 && t.ThreadGroup() == t.Kernel().GlobalInit() {
+			t.SetCoredumpFilter(linuxDefault)
+		}
+		return call(t, n, args)
+	}
+}
+
 // rejectWatchpoints makes ptrace fail to enable a hardware breakpoint. gVisor accepts one, but never triggers it.
 func rejectWatchpoints(call kernel.SyscallFn) kernel.SyscallFn {
 	return func(t *kernel.Task, n uintptr, args arch.SyscallArguments) (uintptr, *kernel.SyscallControl, error) {

@@ -10,6 +10,7 @@ import (
 	"gvisor.dev/gvisor/pkg/sentry/kernel"
 	"gvisor.dev/gvisor/pkg/sentry/pgalloc"
 	"gvisor.dev/gvisor/pkg/sentry/platform"
+	"gvisor.dev/gvisor/pkg/sentry/vfs"
 	"gvisor.dev/gvisor/pkg/sync"
 	"gvisor.dev/gvisor/pkg/urpc"
 	"gvisor.dev/gvisor/runsc/boot/sentryapi"
@@ -51,10 +52,16 @@ var (
 //nolint:gochecknoglobals // declarations
 var (
 	SyscallLookup   = field[[sentry.MaxSyscallNum + 1]kernel.SyscallFn]("pkg/sentry/kernel.SyscallTable", "lookup")
+	TaskFSContext   = field[atomic.Pointer[kernel.FSContext]]("pkg/sentry/kernel.Task", "fsContext")
 	TaskWork        = field[[]kernel.TaskWorker]("pkg/sentry/kernel.Task", "taskWork")
 	TaskWorkCount   = field[atomicbitops.Int32]("pkg/sentry/kernel.Task", "taskWorkCount")
 	TimekeeperMu    = field[sync.Mutex](timekeeper, "updateMu")
 	TimekeeperState = field[atomicbitops.Int32](timekeeper, "updaterState")
+
+	EpollMu        = field[sync.Mutex]("pkg/sentry/vfs.EpollInstance", "interestMu")
+	EpollInterests = opaque("pkg/sentry/vfs.EpollInstance", "interest", "map[epollInterestKey]*epollInterest")
+	EpollFile      = field[*vfs.FileDescription]("pkg/sentry/vfs.epollInterest", "key.file")
+	EpollData      = field[[2]int32]("pkg/sentry/vfs.epollInterest", "userData")
 
 	SpaceActiveMu   = opaque(memoryManager, "activeMu", "activeRWMutex")
 	SpaceMetadataMu = opaque(memoryManager, "metadataMu", "metadataMutex")

@@ -11,6 +11,7 @@ import (
 	"gvisor.dev/gvisor/pkg/context"
 	"gvisor.dev/gvisor/pkg/lisafs"
 	"gvisor.dev/gvisor/pkg/sentry/kernel"
+	"gvisor.dev/gvisor/pkg/sentry/limits"
 	"gvisor.dev/gvisor/pkg/sentry/socket/netlink"
 	"gvisor.dev/gvisor/pkg/tcpip/stack"
 	"gvisor.dev/gvisor/pkg/timing"
@@ -44,6 +45,11 @@ func LookupControlFD(c *lisafs.Connection, id lisafs.FDID) (*lisafs.ControlFD, e
 //
 //go:linkname NetlinkProtocols gvisor.dev/gvisor/pkg/sentry/socket/netlink.protocols
 var NetlinkProtocols map[int]netlink.Provider //nolint:gochecknoglobals // gVisor's own variable
+
+// SettableLimits are the resource limits that a process may set.
+//
+//go:linkname SettableLimits gvisor.dev/gvisor/pkg/sentry/syscalls/linux.setableLimits
+var SettableLimits map[limits.LimitType]struct{} //nolint:gochecknoglobals // as above
 
 // ReleaseFragments drops packets whose reassembly has timed out. It requires FragmentsMu.
 //

@@ -1,5 +1,5 @@
 // Package rlimit runs in the sentry. It makes system calls fail at two limits of a process: RLIMIT_DATA, which gVisor applies only to brk,
-// and the number of threads at which gVisor would kill the process. It has no state.
+// and the number of threads at which gVisor would kill the process. It also lets a process set the limits that gVisor ignores. It has no state.
 package rlimit
 
 import (
@@ -11,6 +11,7 @@ import (
 	"gvisor.dev/gvisor/pkg/sentry/limits"
 
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/compat"
+	"github.com/cloister-dev/cloister/internal/engine/gvisor/private"
 )
 
 // maxThreads is below systrap's 4,095 tasks per address space. The rest is for concurrent calls and for the children of vfork.
@@ -23,6 +24,19 @@ func Install() {
 	compat.WrapNamed(limitData(protectGrowth), "mprotect")
 	compat.WrapNamed(limitData(remapGrowth), "mremap")
 	compat.WrapNamed(limitBreak, "brk")
+	compat.WrapNamed(rejectNegativePID, "prlimit64")
+	for _, ignored := range []limits.LimitType{limits.Locks, limits.SignalsPending, limits.Nice, limits.Rttime} {
+		private.SettableLimits[ignored] = struct{}{}
+	}
+}
+
+func rejectNegativePID(call kernel.SyscallFn) kernel.SyscallFn {
+	return func(t *kernel.Task, n uintptr, args arch.SyscallArguments) (uintptr, *kernel.SyscallControl, error) {
+		if args[0].Int() < 0 {
+			return 0, nil, linuxerr.ESRCH
+		}
+		return call(t, n, args)
+	}
 }
 
 func limitThreads(call kernel.SyscallFn) kernel.SyscallFn {

@@ -78,7 +78,8 @@ func runSentry() (unix.WaitStatus, error) {
 	filedata.Install()
 	rlimit.Install() // after mapped.Install, which must not see a rejected mprotect
 	mounts.Install()
-	b.watch.GuardMetadata() // after mounts.Install, which replaces open
+	compat.InstallFiles()   // after mounts.Install, which replaces open
+	b.watch.GuardMetadata() // likewise
 	b.watch.Disk.Install()
 	b.directories = dircache.Install(memwatch.IsDisk)
 	b.first = tuning.Install()
