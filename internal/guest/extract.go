@@ -9,8 +9,11 @@ import (
 	"os"
 	"path"
 	"path/filepath"
+	"strings"
 	"syscall"
 	"time"
+
+	"golang.org/x/sys/unix"
 )
 
 // extractor writes the entries of an archive below one directory. It creates symlinks that point outside, but does not follow them.
@@ -23,13 +26,34 @@ type extractor struct {
 	file string   // the name below root, if the source is a single file
 	// implied contains the parent directories that were created before their own entries arrived.
 	implied map[string]bool
+	// created are the new directories. Their entries would change their times and inherit their ACLs, so close sets both.
+	created []*tar.Header
 }
 
-func (x *extractor) close() error {
+func (x *extractor) close() (err error) {
 	if x.root == nil {
 		return nil
 	}
-	return x.root.Close()
+	for _, h := range x.created {
+		err = errors.Join(err, x.setAttributes(h.Name, h))
+	}
+	return errors.Join(err, x.root.Close())
+}
+
+// setAttributes gives a file, a directory or a link the extended attributes and the time of its entry.
+func (x *extractor) setAttributes(rel string, h *tar.Header) error {
+	dir, err := x.root.Open(path.Dir(rel))
+	if err != nil {
+		return err
+	}
+	defer dir.Close() //nolint:errcheck // It was only read.
+	for key, value := range h.PAXRecords {
+		if name, ok := strings.CutPrefix(key, "SCHILY.xattr."); ok && (x.mode < 0 || name != "system.posix_acl_access") {
+			_ = unix.Lsetxattr(filepath.Join(x.root.Name(), rel), name, []byte(value), 0) // archives have those of other systems too
+		}
+	}
+	times := []unix.Timespec{{Nsec: unix.UTIME_OMIT}, {Sec: h.ModTime.Unix(), Nsec: int64(h.ModTime.Nanosecond())}}
+	return unix.UtimesNanoAt(int(dir.Fd()), path.Base(rel), times, unix.AT_SYMLINK_NOFOLLOW)
 }
 
 func (x *extractor) entry(h *tar.Header) error {
@@ -103,7 +127,7 @@ func (x *extractor) write(rel string, h *tar.Header) error {
 		if err := x.root.Symlink(h.Linkname, rel); err != nil {
 			return err
 		}
-		return x.own(rel)
+		return errors.Join(x.own(rel), x.setAttributes(rel, h))
 	case tar.TypeLink:
 		return x.writeLink(rel, h)
 	}
@@ -149,6 +173,7 @@ func (x *extractor) writeDir(rel string, h *tar.Header) error {
 		}
 	}
 	delete(x.implied, rel)
+	x.created = append(x.created, &tar.Header{Name: rel, ModTime: h.ModTime, PAXRecords: h.PAXRecords})
 	if err := x.own(rel); err != nil {
 		return err
 	}
@@ -179,6 +204,9 @@ func (x *extractor) writeFile(rel string, h *tar.Header) error {
 	}
 	if err != nil {
 		return err
+	}
+	if len(h.PAXRecords) > 0 {
+		return x.setAttributes(rel, h)
 	}
 	return x.root.Chtimes(rel, time.Time{}, h.ModTime)
 }

@@ -21,7 +21,7 @@ import (
 )
 
 // composeRules is part of the cache key of composed images. Change it whenever the same inputs would produce a different image.
-const composeRules = "1"
+const composeRules = "2"
 
 // composeRecord is a cache entry that maps a base and its layers to the composed image.
 type composeRecord struct {

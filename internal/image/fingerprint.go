@@ -15,6 +15,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/image/erofs"
 	"github.com/cloister-dev/cloister/internal/image/store"
 	"github.com/cloister-dev/cloister/internal/image/tree"
+	"github.com/cloister-dev/cloister/internal/lib/erofsattr"
 )
 
 // Fingerprint hashes parts of an image without reading the files. It ignores modification times. A package manager's layer from one image
@@ -99,6 +100,7 @@ func (fp *Fingerprint) write(sum io.Writer, at string, n *tree.Node, selected fu
 		chunks = store.ChunkList(fp.digest) // equals no other image's file
 	}
 	_, _ = fmt.Fprintf(sum, "%s\x00%s\x00%o %d %d %d %d %s", at, n.Target, n.Mode, n.UID, n.GID, n.Rdev, n.Size(), []byte(chunks))
+	_, _ = sum.Write(erofsattr.Encode(n.Xattrs))
 	for _, name := range n.Names() {
 		if selected(at, name) {
 			fp.write(sum, at+"/"+name, n.Child(name), selected)

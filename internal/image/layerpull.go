@@ -151,13 +151,17 @@ func (p *pull) chargeAll(u *unpackedLayer) error {
 }
 
 func (p *pull) charge(e *tree.Entry) error {
+	text := len(e.Name) + len(e.Link)
+	for name, value := range e.Attrs {
+		text += len(name) + len(value)
+	}
 	switch limits := p.store.cfg.Limits; {
 	case p.entries.Add(1) > int64(limits.Entries):
 		return errdefs.Invalidf("the image has more than %d entries", limits.Entries)
 	case e.Size > limits.Bytes || p.bytes.Add(e.Size) > limits.Bytes:
 		return errdefs.Invalidf("the image's files have more than %s in total", types.FormatBytes(limits.Bytes))
-	case p.names.Add(int64(len(e.Name)+len(e.Link))) > maxNameBytes:
-		return errdefs.Invalidf("the image's names have more than %s in total", types.FormatBytes(maxNameBytes))
+	case p.names.Add(int64(text)) > maxNameBytes:
+		return errdefs.Invalidf("the image's names and attributes have more than %s in total", types.FormatBytes(maxNameBytes))
 	}
 	return nil
 }

@@ -79,8 +79,8 @@ func (p permissions) reserve(name string) {
 	}
 }
 
-// walk calls change for n and everything below it, except reserved and set-ID files. It reports whether it found a reserved one. The
-// parents of that belong to root and are sticky, so that no other user can rename them.
+// walk calls change for n and everything below it, except reserved and privileged files. It reports whether it found a reserved one.
+// The parents of that belong to root and are sticky, so that no other user can rename them.
 func (p permissions) walk(n *tree.Node, change func(*tree.Node)) (found bool) {
 	if n == nil || p.reserved[n] {
 		return n != nil
@@ -88,7 +88,7 @@ func (p permissions) walk(n *tree.Node, change func(*tree.Node)) (found bool) {
 	for _, name := range n.Names() {
 		found = p.walk(n.Child(name), change) || found
 	}
-	if n.IsDir() || n.Mode&(unix.S_ISUID|unix.S_ISGID) == 0 {
+	if n.IsDir() || n.Mode&(unix.S_ISUID|unix.S_ISGID) == 0 && n.Xattrs[tree.Capabilities] == "" {
 		change(n)
 	}
 	if found {
@@ -98,9 +98,10 @@ func (p permissions) walk(n *tree.Node, change func(*tree.Node)) (found bool) {
 	return found
 }
 
-// makeWritable skips private files: programs such as ssh and PostgreSQL reject them with a wider mode.
+// makeWritable skips private files: programs such as ssh and PostgreSQL reject them with a wider mode. It also skips files with an
+// ACL, which takes the place of the mode.
 func makeWritable(n *tree.Node) {
-	if n.Mode&0o004 != 0 {
+	if n.Mode&0o004 != 0 && n.Xattrs[tree.AccessACL] == "" {
 		n.Mode |= 0o666
 	}
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/engine/guestdisk"
 	"github.com/cloister-dev/cloister/internal/engine/qemu/jail"
+	"github.com/cloister-dev/cloister/internal/lib/erofsattr"
 	"github.com/cloister-dev/cloister/internal/lib/loopdev"
 	"github.com/cloister-dev/cloister/internal/lib/retry"
 )
@@ -140,9 +141,7 @@ func (d *imageDevices) open(ctx context.Context, path string) (*os.File, error) 
 	}
 	device, err := loopdev.Find(path, os.O_RDONLY, true) // an earlier daemon may have attached it
 	if err == nil && device == nil {
-		if device, err = loopdev.Attach(ctx, image, loopdev.Options{}); err == nil {
-			device, err = reopenReadOnly(device)
-		}
+		device, err = attachImage(ctx, image)
 	}
 	if err != nil {
 		return nil, err
@@ -152,6 +151,19 @@ func (d *imageDevices) open(ctx context.Context, path string) (*os.File, error) 
 	}
 	d.names[path] = device.Name()
 	return device, nil
+}
+
+// attachImage attaches the file system of an image that has its extended attributes.
+func attachImage(ctx context.Context, image *os.File) (*os.File, error) {
+	sector := make([]byte, erofsattr.SectorSize)
+	if _, err := image.ReadAt(sector, 0); err != nil {
+		return nil, fmt.Errorf("read the image: %w", err)
+	}
+	device, err := loopdev.Attach(ctx, image, loopdev.Options{Offset: uint64(erofsattr.LinuxOffset(sector))}) //nolint:gosec // never negative
+	if err != nil {
+		return nil, err
+	}
+	return reopenReadOnly(device)
 }
 
 // mountDisk returns a detached mount of a guest's disk. All mounts of a device share one superblock.

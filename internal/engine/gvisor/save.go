@@ -297,8 +297,7 @@ func (s *saveOp) requestSave(ctx context.Context) error {
 func (s *saveOp) callSave(ctx context.Context, files []*os.File) error {
 	payload := urpc.FilePayload{Files: files}
 	if s.spec.Kind != engine.SaveMemory {
-		// Nanoseconds double the metadata archive, whose size limits the files of a layer.
-		_ = s.e.callWith(ctx, s.g, sentryproto.CallExactTimes, s.spec.Kind == engine.SaveFiles, nil) // an older sentry rounds to seconds
+		_ = s.e.callWith(ctx, s.g, sentryproto.CallExactTimes, true, nil) // an older sentry rounds to seconds
 		args := &sentryapi.FSSaveArgs{FilePayload: payload, UseCheckpointGofer: s.served}
 		return s.e.callWith(ctx, s.g, sentryapi.ContMgrFSSave, args, nil)
 	}

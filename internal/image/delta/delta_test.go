@@ -211,7 +211,7 @@ func TestLayers(t *testing.T) {
 				{{Typeflag: tar.TypeDir, Name: "d", Mode: 0o755, ModTime: time.Unix(1_800_000_000, 0)}, file("d/a", "1")},
 				{{Typeflag: tar.TypeDir, Name: "d", Mode: 0o755, ModTime: time.Unix(1_900_000_000, 0)}, file("d/b", "1")},
 			},
-			[][]string{{"d/", "d/a=1"}, nil, {"d/", "d/.wh.a", "d/b=1"}},
+			[][]string{{"d/", "d/a=1"}, {"d/"}, {"d/", "d/.wh.a", "d/b=1"}},
 		},
 		{
 			"directories the node modifies",

@@ -44,7 +44,6 @@ func changes(before, after *Archive) []change {
 // dir compares two directories. before is the previous inode at that name, of any type, or nil. covered means that an opaque directory
 // already hides the lower layers.
 func (d *differ) dir(name string, before, after *inode, covered bool) {
-	at := len(d.changes)
 	if after.opaque && !covered && (!before.isDir() || !before.opaque) {
 		d.changes = append(d.changes, change{name: name + "/" + opaque})
 		before, covered = nil, true
@@ -67,7 +66,7 @@ func (d *differ) dir(name string, before, after *inode, covered bool) {
 		}
 		d.kid(name+"/"+base, old[base], n, covered)
 	}
-	if headerChanged(name, before, after, len(d.changes) > at) {
+	if headerChanged(name, before, after) {
 		d.changes = append(d.changes, change{name: name, node: after})
 	}
 }
@@ -97,9 +96,8 @@ func same(was, n *inode) bool {
 	return was != nil && was.header == n.header && was.sum == n.sum && slices.Equal(was.names, n.names)
 }
 
-// headerChanged reports whether a directory's own entry must be written. A new modification time counts only if the layer also has changes
-// below the directory. Otherwise it results from files that were created and deleted again.
-func headerChanged(name string, before, after *inode, below bool) bool {
+// headerChanged reports whether a directory's own entry must be written.
+func headerChanged(name string, before, after *inode) bool {
 	fresh := before == nil || !before.isDir()
 	was := header{kind: tar.TypeDir, mode: 0o755, sec: after.sec, nsec: after.nsec}
 	switch {
@@ -110,7 +108,7 @@ func headerChanged(name string, before, after *inode, below bool) bool {
 	case !touched(name) || after.opaque:
 		return true
 	}
-	if !below || touched(name) {
+	if touched(name) {
 		was.sec, was.nsec = after.sec, after.nsec
 	}
 	return was != after.header

@@ -10,6 +10,7 @@ import (
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/image/tree"
+	"github.com/cloister-dev/cloister/internal/lib/erofsattr"
 )
 
 // The sizes and constants of the on-disk format: https://docs.kernel.org/filesystems/erofs.html and the kernel's
@@ -21,7 +22,7 @@ const (
 	slotSize   = 1 << slotBits
 	superStart = 1024
 	superSize  = 128
-	inodeSize  = 64
+	inodeSize  = erofsattr.InodeSize
 	direntSize = 12
 
 	magic            = 0xe0f5e1e2
@@ -43,6 +44,8 @@ type inode struct {
 	// size is the length of the data. The last inline bytes follow the inode, and the rest is in blocks.
 	size   int64
 	inline int
+	// xattrs follow the inode.
+	xattrs []byte
 	// block is the first data block.
 	block uint32
 	// parts are the blocks of a directory, as ranges of its entries.
@@ -69,6 +72,8 @@ type layout struct {
 	// metaEnd is the byte offset of the end of the inodes. Data starts at the next block.
 	metaEnd int64
 	blocks  int64
+	// copyBlock is where the second copy of the superblock and the inodes starts, or 0. See package erofsattr.
+	copyBlock int64
 }
 
 // planner builds a layout.
@@ -154,7 +159,7 @@ func (p *planner) placeInode(ino *inode) error {
 		}
 		tail = int(ino.size)
 	}
-	if tail+inodeSize <= blockSize {
+	if ino.xattrs = erofsattr.Encode(ino.node.Xattrs); ino.xattrs == nil && tail+inodeSize <= blockSize {
 		ino.inline = tail
 	}
 	at := align(p.metaEnd, slotSize)
@@ -162,13 +167,16 @@ func (p *planner) placeInode(ino *inode) error {
 		at = align(at, blockSize)
 	}
 	ino.nid = uint64(at) >> slotBits //nolint:gosec // never negative
-	p.metaEnd = at + inodeSize + int64(ino.inline)
+	p.metaEnd = at + inodeSize + int64(ino.inline+len(ino.xattrs))
 	return nil
 }
 
 // placeBlocks assigns the data blocks: first those of directories and links, near the inodes, then those of files.
 func (p *planner) placeBlocks() error {
 	next := align(p.metaEnd, blockSize) >> blockBits
+	if slices.ContainsFunc(p.inodes, func(ino *inode) bool { return ino.xattrs != nil }) {
+		p.copyBlock, next = next, 2*next
+	}
 	for _, files := range []bool{false, true} {
 		for _, ino := range p.inodes {
 			rest := ino.size - int64(ino.inline)

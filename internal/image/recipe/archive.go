@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"hash"
+	"hash/crc32"
 	"io"
 	"io/fs"
 	"strconv"
@@ -23,6 +24,19 @@ const archiveForm = "cloister context 1"
 // archiveTime returns the fixed modification time of all archive entries, because checkout times differ between hosts. It is after 1980,
 // the earliest time that zip supports.
 func archiveTime() time.Time { return time.Date(2000, 1, 1, 0, 0, 0, 0, time.UTC) }
+
+// CopyTime returns a function that replaces archiveTime with a time of the next ten years that depends on an upload's hash. Python and
+// other tools take a file with the same size and time for unchanged.
+func CopyTime(filesHash string) func(time.Time) time.Time {
+	const step, steps = 2 * time.Second, 5 * 365 * 24 * 60 * 60 // zip stores even seconds
+	offset := time.Duration(crc32.ChecksumIEEE([]byte(filesHash))%steps) * step
+	return func(t time.Time) time.Time {
+		if t.Equal(archiveTime()) {
+			return t.Add(offset)
+		}
+		return t
+	}
+}
 
 // Hash returns 64 hex digits that identify the selection's paths, permissions, sizes and contents. It ignores times and owners.
 func (s *Selection) Hash() (string, error) {

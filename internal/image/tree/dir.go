@@ -8,6 +8,7 @@ import (
 	"io/fs"
 	"os"
 	"path"
+	"strings"
 	"syscall"
 
 	"golang.org/x/sys/unix"
@@ -24,6 +25,7 @@ type importer struct {
 	root  *os.Root
 	dev   uint64
 	links map[inodeKey]*Node
+	buf   []byte // fits any attribute, and any list of them
 	// skipped are directories on other file systems.
 	skipped []string
 }
@@ -43,8 +45,10 @@ func (t *Tree) AddDir(ctx context.Context, root *os.Root) (skipped []string, err
 	children := t.Root.children
 	*t.Root = *statNode(st)
 	t.Root.children = children
-	im := &importer{tree: t, root: root, dev: st.Dev, links: map[inodeKey]*Node{}}
-	err = im.dir(ctx, ".", t.Root)
+	im := &importer{tree: t, root: root, dev: st.Dev, links: map[inodeKey]*Node{}, buf: make([]byte, 64<<10)}
+	if err = im.xattrs(t.Root, "."); err == nil {
+		err = im.dir(ctx, ".", t.Root)
+	}
 	return im.skipped, err
 }
 
@@ -87,7 +91,7 @@ func (im *importer) add(ctx context.Context, name, base string, dir *Node) error
 		return im.tree.set(dir, base, n)
 	}
 	n := statNode(st)
-	if err := im.fill(n, name, st); err != nil {
+	if err := errors.Join(im.fill(n, name, st), im.xattrs(n, name)); err != nil {
 		return err
 	}
 	if st.Nlink > 1 && !n.IsDir() {
@@ -124,6 +128,26 @@ func (im *importer) fill(n *Node, name string, st *syscall.Stat_t) error {
 	case unix.S_IFCHR, unix.S_IFBLK:
 		n.Rdev = Device(unix.Major(st.Rdev), unix.Minor(st.Rdev))
 	}
+	return nil
+}
+
+// xattrs reads the extended attributes of a file.
+func (im *importer) xattrs(n *Node, name string) error {
+	file := im.root.Name() + "/" + name
+	size, err := unix.Llistxattr(file, im.buf)
+	if errors.Is(err, unix.ENOTSUP) || errors.Is(err, unix.ENAMETOOLONG) {
+		return nil
+	} else if err != nil {
+		return fmt.Errorf("list the attributes of %s: %w", name, err)
+	}
+	attrs := map[string]string{}
+	for key := range strings.FieldsFuncSeq(string(im.buf[:size]), func(r rune) bool { return r == 0 }) {
+		if size, err = unix.Lgetxattr(file, key, im.buf); err != nil {
+			return fmt.Errorf("read the attribute %s of %s: %w", key, name, err)
+		}
+		attrs[key] = string(im.buf[:size])
+	}
+	im.tree.SetXattrs(n, attrs)
 	return nil
 }
 

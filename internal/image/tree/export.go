@@ -55,7 +55,7 @@ func (e *exporter) entry(name string, n *Node) error {
 		hdr.Typeflag, hdr.Linkname = tar.TypeLink, seen
 		return e.out.WriteHeader(hdr)
 	}
-	e.first[n] = name
+	e.first[n], hdr.PAXRecords = name, PAXRecords(n.Xattrs)
 	switch hdr.Typeflag {
 	case tar.TypeReg:
 		hdr.Size = n.Size()

@@ -139,7 +139,9 @@ func (t *Tree) applyEntry(hdr *tar.Header, body io.Reader, spool contentStore) e
 	if err != nil {
 		return err
 	}
-	t.dropped += countXattrs(hdr)
+	if hdr.Typeflag != tar.TypeLink {
+		t.SetXattrs(n, XattrsOf(hdr.PAXRecords))
+	}
 	if old := at.node; old != nil && old.IsDir() && n.IsDir() {
 		n.children = old.children
 	}
@@ -168,6 +170,7 @@ func (t *Tree) applyRoot(hdr *tar.Header) error {
 	if err != nil {
 		return err
 	}
+	t.SetXattrs(n, XattrsOf(hdr.PAXRecords))
 	n.children = t.Root.children
 	*t.Root = *n
 	return nil
@@ -295,14 +298,4 @@ func checkTarget(target string) error {
 		return errdefs.Invalidf("symbolic link target of %d bytes; 1 to %d without zero bytes are allowed", len(target), maxTarget)
 	}
 	return nil
-}
-
-func countXattrs(hdr *tar.Header) int {
-	count := 0
-	for key := range hdr.PAXRecords {
-		if strings.HasPrefix(key, "SCHILY.xattr.") {
-			count++
-		}
-	}
-	return count
 }

@@ -56,6 +56,8 @@ type Node struct {
 	Target string
 	// Content is the data of a regular file; nil means empty.
 	Content Content
+	// Xattrs are the extended attributes. Nodes may share the map, so only SetXattrs changes it.
+	Xattrs map[string]string
 
 	children map[string]entry
 }
@@ -109,7 +111,8 @@ type Tree struct {
 	bytes   int64
 	layer   int
 	// dropped counts the extended attributes that were discarded.
-	dropped int
+	dropped    int
+	xattrBytes int
 }
 
 // New returns a tree that has only its root directory.
@@ -117,7 +120,7 @@ func New(limits Limits) *Tree {
 	return &Tree{Root: &Node{Mode: unix.S_IFDIR | 0o755, children: map[string]entry{}}, limits: limits}
 }
 
-// DroppedXattrs returns the number of extended attributes in the sources. A tree stores none.
+// DroppedXattrs returns the number of extended attributes in the sources that an image cannot store.
 func (t *Tree) DroppedXattrs() int { return t.dropped }
 
 // location is a resolved path: its parent directory, its name, and its node if it exists. The root has no parent or name.

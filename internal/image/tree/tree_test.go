@@ -6,10 +6,12 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"net"
 	"os"
 	"path"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -423,5 +425,22 @@ func TestEdit(t *testing.T) {
 	tr.Clear("/run")
 	if diff := cmp.Diff(map[string]string{"/etc": "dir", "/run": "dir", "/etc/other": `"plain"`}, list(t, tr)); diff != "" {
 		t.Errorf("tree (-want +got):\n%s", diff)
+	}
+}
+
+func TestOnlyPortableXattrsAreStored(t *testing.T) {
+	const acl = "\x02\x00\x00\x00\x01\x00\x07\x00\xff\xff\xff\xff\x04\x00\x00\x00\xff\xff\xff\xff\x20\x00\x00\x00\xff\xff\xff\xff"
+	kept := map[string]string{AccessACL: acl, "user.a": strings.Repeat("a", 60_000), "user.b": strings.Repeat("b", 60_000), "trusted.a": ""}
+	all := map[string]string{
+		"user.c": strings.Repeat("c", 60_000), DefaultACL: acl, Capabilities: "short", "security.selinux": "host", "trusted.overlay.opaque": "y", "com.apple.tag": "",
+	}
+	dropped := len(all)
+	maps.Copy(all, kept)
+	tr, file, other := New(DefaultLimits()), &Node{Mode: unix.S_IFREG}, &Node{Mode: unix.S_IFREG}
+	if tr.SetXattrs(file, all); !maps.Equal(file.Xattrs, kept) || tr.DroppedXattrs() != dropped {
+		t.Errorf("stored %q, and dropped %d", slices.Sorted(maps.Keys(file.Xattrs)), tr.DroppedXattrs())
+	}
+	if tr.SetXattrs(other, map[string]string{AccessACL: acl[:20]}); other.Xattrs != nil {
+		t.Errorf("stored an ACL without its last entry")
 	}
 }

@@ -28,6 +28,8 @@ type Options struct {
 	BlockSize uint32
 	// DirectIO bypasses the page cache of the backing file, if its file system supports that.
 	DirectIO bool
+	// Offset is where the device starts in the file, in bytes.
+	Offset uint64
 }
 
 // Attach returns a new device for the file. The kernel detaches the device when it is neither open nor mounted.
@@ -39,7 +41,7 @@ func Attach(ctx context.Context, backing *os.File, opts Options) (*os.File, erro
 	}
 	defer func() { _ = control.Close() }()
 	config := unix.LoopConfig{Fd: uint32(backing.Fd()), Size: opts.BlockSize} //nolint:gosec // a descriptor
-	config.Info.Flags = unix.LO_FLAGS_AUTOCLEAR
+	config.Info.Flags, config.Info.Offset = unix.LO_FLAGS_AUTOCLEAR, opts.Offset
 	if opts.DirectIO {
 		config.Info.Flags |= unix.LO_FLAGS_DIRECT_IO
 	}

@@ -10,6 +10,7 @@ import (
 	"net/url"
 	"path"
 	"slices"
+	"time"
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/image/recipe"
@@ -42,8 +43,12 @@ func (r *run) copyFiles(ctx context.Context, s recipe.Step, q url.Values) error 
 		return err
 	}
 	defer func() { _ = upload.Close() }() // it was only read
-	if s.Type == recipe.Copy && r.spec.mountsCaches() {
-		return r.agent.copyStream(ctx, q, func(w io.Writer) error { return touchAll(w, upload) })
+	now := time.Now()
+	if s.Type == recipe.Copy && r.spec.mountsCaches() { // make and cargo would take the results in a cache for newer than changed sources
+		return r.agent.copyStream(ctx, q, func(w io.Writer) error { return setTimes(w, upload, func(time.Time) time.Time { return now }) })
+	}
+	if s.Type == recipe.Copy && !r.spec.sdk {
+		return r.agent.copyStream(ctx, q, func(w io.Writer) error { return setTimes(w, upload, recipe.CopyTime(s.FilesHash)) })
 	}
 	if s.Type == recipe.Copy {
 		return r.agent.copyIn(ctx, q, upload)
@@ -51,7 +56,7 @@ func (r *run) copyFiles(ctx context.Context, s recipe.Step, q url.Values) error 
 	q.Set("src", copyRoot)
 	return r.agent.copyStream(ctx, q, func(w io.Writer) error {
 		out := tar.NewWriter(w)
-		if err := flatten(out, upload, s.Archives()); err != nil {
+		if err := flatten(out, upload, s.Archives(), recipe.CopyTime(s.FilesHash)); err != nil {
 			return err
 		}
 		return out.Close()
@@ -76,8 +81,9 @@ func (g *guestAgent) copyStream(ctx context.Context, q url.Values, write func(io
 	return err
 }
 
-// flatten copies the entries of an archive to below copyRoot, and replaces those named in nested with their own entries.
-func flatten(out *tar.Writer, archive io.Reader, nested []string) error {
+// flatten copies the entries of an archive to below copyRoot, and replaces those named in nested with their own entries. It
+// applies date to the times of the outer entries.
+func flatten(out *tar.Writer, archive io.Reader, nested []string, date func(time.Time) time.Time) error {
 	plain, err := recipe.Decompress(archive)
 	if err != nil {
 		return err
@@ -91,8 +97,9 @@ func flatten(out *tar.Writer, archive io.Reader, nested []string) error {
 		case err != nil:
 			return err
 		case slices.Contains(nested, h.Name):
-			err = flatten(out, in, nil)
+			err = flatten(out, in, nil, time.Time.UTC)
 		case copyable(h):
+			h.ModTime = date(h.ModTime)
 			err = copyEntry(out, h, in)
 		}
 		if err != nil {
@@ -109,7 +116,7 @@ func copyable(h *tar.Header) bool {
 func copyEntry(out *tar.Writer, h *tar.Header, content io.Reader) error {
 	entry := tar.Header{
 		Typeflag: h.Typeflag, Name: path.Join(copyRoot, path.Clean("/"+h.Name)), Linkname: h.Linkname, Size: h.Size, Mode: h.Mode,
-		Uid: h.Uid, Gid: h.Gid, ModTime: h.ModTime,
+		Uid: h.Uid, Gid: h.Gid, ModTime: h.ModTime, PAXRecords: tree.PAXRecords(tree.XattrsOf(h.PAXRecords)), Format: tar.FormatPAX,
 	}
 	switch h.Typeflag {
 	case tar.TypeLink:

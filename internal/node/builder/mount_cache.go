@@ -109,15 +109,13 @@ func (r *run) saveCache(ctx context.Context, id string, changes *os.File) error 
 	return r.images.PutStep(r.spec.mountKey(id), layer.Digest)
 }
 
-// touchAll copies an upload with the current time on its files. Uploads have a fixed time, so make and cargo would take the results in a
-// cache for newer than changed sources.
-func touchAll(w io.Writer, upload io.Reader) error {
+// setTimes copies an upload, and applies date to the times of its files.
+func setTimes(w io.Writer, upload io.Reader, date func(time.Time) time.Time) error {
 	plain, err := recipe.Decompress(upload)
 	if err != nil {
 		return err
 	}
-	now := time.Now()
-	return errors.Join(rewrite(w, plain, func(h *tar.Header) bool { h.ModTime = now; return true }), plain.Close())
+	return errors.Join(rewrite(w, plain, func(h *tar.Header) bool { h.ModTime = date(h.ModTime); return true }), plain.Close())
 }
 
 // rewrite copies the entries of an archive that edit accepts.

@@ -6,6 +6,7 @@ import (
 	"path"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/cloister-dev/cloister/internal/image"
 	"github.com/cloister-dev/cloister/internal/image/registry"
@@ -32,7 +33,7 @@ func FuzzFlatten(f *testing.F) {
 	f.Add(pack("inner", pack("../../x", []byte("text"))))
 	f.Fuzz(func(t *testing.T, archive []byte) {
 		var flat bytes.Buffer
-		_ = flatten(tar.NewWriter(&flat), bytes.NewReader(archive), []string{"inner"})
+		_ = flatten(tar.NewWriter(&flat), bytes.NewReader(archive), []string{"inner"}, time.Time.UTC)
 		r := tar.NewReader(&flat)
 		for h, err := r.Next(); err == nil; h, err = r.Next() {
 			if !strings.HasPrefix(path.Clean(h.Name)+"/", copyRoot+"/") {

@@ -6,6 +6,7 @@ import (
 	"gvisor.dev/gvisor/pkg/sentry/fsimpl/erofs"
 	"gvisor.dev/gvisor/pkg/sentry/kernel"
 
+	"github.com/cloister-dev/cloister/internal/engine/gvisor/imageattr"
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/private"
 )
 
@@ -15,7 +16,7 @@ func evictImageDentries(k *kernel.Kernel) {
 	ctx := k.SupervisorContext()
 	for _, fs := range k.VFS().GetFilesystems() {
 		if fs.FilesystemType().Name() == erofs.Name {
-			private.EvictImageDentries(reflect.ValueOf(fs.Impl()).UnsafePointer(), ctx)
+			private.EvictImageDentries(reflect.ValueOf(imageattr.Inner(fs)).UnsafePointer(), ctx)
 		}
 		fs.DecRef(ctx)
 	}

@@ -30,7 +30,7 @@ const (
 	aclXattr     = paxXattr + "system.posix_acl_"
 
 	tarBlock     = 512
-	maxLayerTree = 1 << 30 // maximum size of gVisor's metadata archive, in bytes
+	maxLayerTree = 2 << 30 // maximum size of gVisor's metadata archive, in bytes
 	maxLayerFile = 1 << 50
 	segmentBytes = 24 // start, end, offset on the disk
 	sizeBytes    = 8

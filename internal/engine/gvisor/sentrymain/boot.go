@@ -29,6 +29,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/clock"
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/compat"
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/dircache"
+	"github.com/cloister-dev/cloister/internal/engine/gvisor/imageattr"
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/mapped"
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/memwatch"
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/mounts"
@@ -121,6 +122,7 @@ func (b *booter) prepareGuest(l *runscboot.Loader, spec *specs.Spec, restore *ma
 	controlServer(l).Register(memory)
 	b.watch.Disk.Booting = kernelOf(l).GlobalInit() == nil
 	compat.Restored(kernelOf(l))
+	imageattr.Begin(kernelOf(l))
 	compat.ReplaceFilesystems(kernelOf(l), compat.Procfs(), pty.Devpts())
 	tuning.CalibrateSoon(kernelOf(l).Timekeeper())
 	controlServer(l).Register(b.first)

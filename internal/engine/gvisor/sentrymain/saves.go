@@ -9,6 +9,7 @@ import (
 	"gvisor.dev/gvisor/runsc/boot/sentryapi"
 
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/compat"
+	"github.com/cloister-dev/cloister/internal/engine/gvisor/imageattr"
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/mapped"
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/mounts"
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/packed"
@@ -46,7 +47,9 @@ func replaceSaves(l *runscboot.Loader, disk *packed.Disk) *containerManager {
 func (m *containerManager) Checkpoint(opts *controlapi.SaveOpts, _ *struct{}) error {
 	return m.disk.Packed(func() error {
 		return mounts.WithSavableWatches(func() error {
-			return compat.WithSavableWrites(m.kernel, func() error { return m.gvisor.Checkpoint(opts, nil) })
+			return compat.WithSavableWrites(m.kernel, func() error {
+				return imageattr.Suspended(m.kernel, func() error { return m.gvisor.Checkpoint(opts, nil) })
+			})
 		})
 	})
 }

@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/cloister-dev/cloister/internal/lib/erofsattr"
 )
 
 const (
@@ -120,6 +122,9 @@ func mountAll() error {
 		{"sys", root + "/sys", "sysfs", quiet, ""},
 		{"cgroup", root + "/sys/fs/cgroup", "cgroup2", quiet, "nsdelegate"},
 	} {
+		if m.kind == "erofs" {
+			m.source = imageDevice(m.source)
+		}
 		if m.kind == "overlay" {
 			if err := errors.Join(makeDir(disk+"/upper"), makeDir(disk+"/work")); err != nil {
 				return err
@@ -155,6 +160,24 @@ const (
 	devicePause = 5 * time.Millisecond
 	deviceTries = 1000
 )
+
+// imageDevice returns the partition that has the image's extended attributes, or else the disk itself.
+func imageDevice(disk string) string {
+	sector := make([]byte, erofsattr.SectorSize)
+	for range deviceTries {
+		f, err := os.Open(disk) //nolint:gosec // a constant
+		if err == nil {
+			_, _ = f.Read(sector) // the mount reports an error
+			_ = f.Close()
+			break
+		}
+		<-time.After(devicePause)
+	}
+	if erofsattr.LinuxOffset(sector) > 0 {
+		return disk + "1"
+	}
+	return disk
+}
 
 func (m *mount) make() error {
 	if err := makeDir(m.dir); err != nil {
