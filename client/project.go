@@ -57,6 +57,7 @@ type Project struct {
 	CreateWait      string `json:"create_wait,omitempty"`
 	BuildEnv        string `json:"build_env,omitempty"`
 	ImageUser       bool   `json:"image_user,omitempty"`
+	ImageMode       string `json:"image_mode,omitempty"`
 	RetainPaused    string `json:"retain_paused,omitempty"`
 	RetainSnapshots string `json:"retain_snapshots,omitempty"`
 	RetainTemplates string `json:"retain_templates,omitempty"`

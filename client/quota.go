@@ -50,6 +50,8 @@ type UpdateProjectRequest struct {
 	BuildEnv *string `json:"build_env,omitempty"`
 	// ImageUser applies the USER and WORKDIR of an image to the sandboxes that are created from its name.
 	ImageUser *bool `json:"image_user,omitempty"`
+	// ImageMode is "docker" to leave the images of new builds and pulls unchanged, or "e2b" to prepare them as E2B does.
+	ImageMode *string `json:"image_mode,omitempty"`
 	// RetainPaused, RetainSnapshots and RetainTemplates are the periods without use after which the server deletes a paused sandbox,
 	// a snapshot or a template, such as "12h" or "30d". Empty or "off" means never.
 	RetainPaused    *string `json:"retain_paused,omitempty"`

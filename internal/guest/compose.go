@@ -64,9 +64,9 @@ func (s *Server) composePaths(req *composeRequest, a *account) (sources []string
 	if len(req.SourcePaths) == 0 || req.Destination == "" {
 		return nil, "", httpErrorf(http.StatusBadRequest, "source_paths and destination are both required")
 	}
-	workdir := s.settings.get().workdir
+	set := s.settings.get()
 	for _, name := range append([]string{req.Destination}, req.SourcePaths...) {
-		path, err := resolvePath(name, a, workdir)
+		path, err := resolvePath(set.anchor(name), a, set.workdir)
 		if err != nil {
 			return nil, "", httpErrorf(http.StatusBadRequest, "%v", err)
 		}

@@ -34,7 +34,7 @@ func (s *Server) download(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
-	path, err := resolvePath(query.Get("path"), a, set.workdir)
+	path, err := resolvePath(set.anchor(query.Get("path")), a, set.workdir)
 	if err != nil {
 		return httpErrorf(http.StatusBadRequest, "%v", err)
 	}

@@ -27,7 +27,8 @@ func (s *filesystemService) locate(ctx context.Context, path string) (*account, 
 	if err != nil {
 		return nil, "", err
 	}
-	path, err = resolvePath(path, a, s.settings.get().workdirFor(ctx))
+	set := s.settings.get()
+	path, err = resolvePath(set.anchor(path), a, set.workdirFor(ctx))
 	if err != nil {
 		return nil, "", connect.NewError(connect.CodeInvalidArgument, err)
 	}

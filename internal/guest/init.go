@@ -180,8 +180,12 @@ func (s *Server) configureSystem(r *http.Request, q *initRequest) {
 	if q.EnvVars["PATH"] != "" {
 		try("write the search path", s.writePath(q.EnvVars["PATH"]))
 	}
+	s.users.anyUID.Store(s.settings.get().asDocker())
 	try("create the default user", s.users.ensureNumeric(q.DefaultUser))
 	try("write identity", s.writeIdentity(q))
+	if q.SandboxID != "" {
+		try("generate the machine ID and the host keys", s.regenerate(r.Context(), q.SandboxID))
+	}
 	if q.CABundle != "" {
 		try("install certificates", s.installCertificates(q.CABundle))
 	}

@@ -102,7 +102,7 @@ func (s *processService) command(ctx context.Context, req *process.StartRequest)
 		}
 	}
 	set := s.settings.get()
-	dir, err := resolvePath(cfg.GetCwd(), a, set.workdirFor(ctx))
+	dir, err := resolvePath(set.anchor(cfg.GetCwd()), a, set.workdirFor(ctx))
 	if err == nil {
 		dir, err = workingDir(dir, cfg.GetCwd() == "")
 	}

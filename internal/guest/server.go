@@ -72,8 +72,8 @@ type Server struct {
 	marked   atomic.Bool // /run/e2b/.E2B_SANDBOX has been written
 	handler  http.Handler
 
-	interpreter     onDemandInterpreter
-	servicesStarted atomic.Bool
+	interpreter                    onDemandInterpreter
+	servicesStarted, keysGenerated atomic.Bool
 }
 
 // New returns an agent that is not yet running.

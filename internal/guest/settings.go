@@ -29,6 +29,18 @@ func (s *settings) workdirFor(ctx context.Context) string {
 	return s.workdir
 }
 
+// asDocker reports whether the sandbox's image was built in the mode docker.
+func (s *settings) asDocker() bool { return s.env["CLOISTER_IMAGE_MODE"] == "docker" }
+
+// anchor makes a relative path absolute if the sandbox has Docker's semantics, where it starts at the working directory. Otherwise
+// resolvePath starts it at the user's home.
+func (s *settings) anchor(path string) string {
+	if !s.asDocker() || path == "" || path[0] == '/' || path[0] == '~' || s.workdir == "" {
+		return path
+	}
+	return s.workdir + "/" + path
+}
+
 // settingsStore stores the current settings. Reads take no lock, and writes are serialized.
 type settingsStore struct {
 	mu      sync.Mutex

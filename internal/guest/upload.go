@@ -40,7 +40,7 @@ type written struct {
 type upload struct {
 	account  *account
 	path     string // from the query, "" for none
-	workdir  string
+	settings *settings
 	metadata map[string]string
 	buf      []byte
 	done     []written
@@ -73,7 +73,7 @@ func (s *Server) newUpload(r *http.Request) (*upload, error) {
 	if err != nil {
 		return nil, err
 	}
-	u := &upload{account: a, path: query.Get("path"), workdir: set.workdir}
+	u := &upload{account: a, path: query.Get("path"), settings: set}
 	u.metadata, err = metadataOf(r.Header)
 	return u, err
 }
@@ -193,7 +193,7 @@ func disposition(header string) (name, filename string) {
 
 // file writes one file with the output of content. size is -1 if unknown.
 func (u *upload) file(name string, size int64, content func(io.Writer) error) error {
-	path, err := resolvePath(name, u.account, u.workdir)
+	path, err := resolvePath(u.settings.anchor(name), u.account, u.settings.workdir)
 	if err != nil {
 		return httpErrorf(http.StatusBadRequest, "%v", err)
 	}

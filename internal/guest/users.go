@@ -11,6 +11,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
@@ -35,6 +36,8 @@ func (e *unknownUserError) Error() string { return "user: unknown user " + e.nam
 // parsed tables are cached only until the files change.
 type users struct {
 	root string
+	// anyUID lets a UID without an account run commands, as in Docker.
+	anyUID atomic.Bool
 
 	adding sync.Mutex // held while an account is created; locked before mu
 
@@ -69,8 +72,18 @@ func (u *users) lookup(name string) (*account, error) {
 		if a := t.byUID[uint32(id)]; a != nil {
 			return a, nil
 		}
+		if u.anyUID.Load() {
+			return unlisted(name, uint32(id)), nil
+		}
+	}
+	if name == "root" { // an image need not have account files
+		return unlisted(name, 0), nil
 	}
 	return nil, &unknownUserError{name}
+}
+
+func unlisted(name string, id uint32) *account {
+	return &account{name: name, home: "/", uid: id, gid: id, groups: []uint32{id}}
 }
 
 // fallback returns root. Requests without a user act as root if the default user does not exist, as in a third-party image.
@@ -78,7 +91,7 @@ func (u *users) fallback() *account {
 	if a, err := u.lookup("root"); err == nil {
 		return a
 	}
-	return &account{name: "root", home: "/", groups: []uint32{0}}
+	return unlisted("root", 0)
 }
 
 // names returns the names of a UID and a GID, or their numbers if they have none.

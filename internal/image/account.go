@@ -21,6 +21,8 @@ const (
 // accounts holds the lines of the account files. nil means that a file does not exist. Shadow files are updated only if they exist.
 type accounts struct {
 	passwd, group, shadow, gshadow []string
+	// firstID replaces the constant, if it is higher.
+	firstID uint32
 }
 
 // owner holds the IDs and home directory of the sandbox user.
@@ -131,7 +133,7 @@ func (a *accounts) sudoGID() uint32 {
 // freeID returns the first ID that no user or group has.
 func (a *accounts) freeID() uint32 {
 	users, groups := ids(a.passwd), ids(a.group)
-	n := uint32(firstID)
+	n := max(a.firstID, firstID)
 	for users[n] || groups[n] {
 		n++
 	}

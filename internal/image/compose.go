@@ -15,6 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
+	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/image/erofs"
 	"github.com/cloister-dev/cloister/internal/image/store"
 	"github.com/cloister-dev/cloister/internal/image/tree"
@@ -35,16 +36,23 @@ func (s *Store) composedDir() string { return filepath.Join(s.cfg.Dir, "composed
 // report may be nil, and cancellation works as in Build. Errors: ErrNotFound if the base or a layer is not in the store, ErrInvalid for
 // layers that do not apply or exceed the limits, ErrExhausted for a full disk.
 func (s *Store) Compose(ctx context.Context, base string, layers []string, report func(Progress)) (store.Image, error) {
-	return s.composeCached(ctx, base, layers, "", report)
+	return s.composeCached(ctx, base, layers, Result{}, report)
 }
 
-// ComposeFinal is Compose for the result of a project's build. It also extends the permissions of a template to the files of the layers.
-// It replaces the guest agent of another release with this node's, even without layers.
-func (s *Store) ComposeFinal(ctx context.Context, base string, layers []string, project string, report func(Progress)) (store.Image, error) {
-	return s.composeCached(ctx, base, layers, project, report)
+// Result describes the build whose final image is composed.
+type Result struct {
+	Project string
+	Mode    types.ImageMode
 }
 
-func (s *Store) composeCached(ctx context.Context, base string, layers []string, project string, report func(Progress)) (store.Image, error) {
+// ComposeFinal is Compose for the result of a project's build. In E2B's mode, it also extends the permissions of a template to the files of
+// the layers. It replaces the guest agent of another release with this node's, even without layers.
+func (s *Store) ComposeFinal(ctx context.Context, base string, layers []string, of Result, report func(Progress)) (store.Image, error) {
+	return s.composeCached(ctx, base, layers, of, report)
+}
+
+func (s *Store) composeCached(ctx context.Context, base string, layers []string, of Result, report func(Progress)) (store.Image, error) {
+	project := of.Project
 	under, err := s.Get(ctx, base)
 	if err != nil {
 		return under, err
@@ -55,7 +63,7 @@ func (s *Store) composeCached(ctx context.Context, base string, layers []string,
 	}
 	key := hashText(append([]string{"compose", composeRules, base}, layers...)...)
 	if project != "" {
-		key = hashText("final", key)
+		key = hashText("final", string(of.Mode), key)
 	}
 	if agent != nil {
 		key = hashText(s.agentDigest(agent), key)
@@ -65,7 +73,7 @@ func (s *Store) composeCached(ctx context.Context, base string, layers []string,
 		return img, nil
 	}
 	built, err := s.builds.once(ctx, "compose "+project+key, report, func(ctx context.Context, report func(Progress)) (Built, error) {
-		img, err := s.compose(ctx, under, layers, project, report)
+		img, err := s.compose(ctx, under, layers, of, report)
 		if err == nil {
 			err = s.writeComposeRecord(filepath.Join(s.composedDir(), key), img.Digest)
 		}
@@ -128,7 +136,7 @@ func (s *Store) writeComposeRecord(path, digest string) error {
 	return s.replace(path, data)
 }
 
-func (s *Store) compose(ctx context.Context, base store.Image, layers []string, project string, report func(Progress)) (img store.Image, err error) {
+func (s *Store) compose(ctx context.Context, base store.Image, layers []string, of Result, report func(Progress)) (img store.Image, err error) {
 	if len(layers) > maxLayers {
 		return store.Image{}, errdefs.Invalidf("%d layers; at most %d are allowed", len(layers), maxLayers)
 	}
@@ -138,7 +146,7 @@ func (s *Store) compose(ctx context.Context, base store.Image, layers []string, 
 	}
 	b := &build{store: s, report: report, work: work, image: Built{Image: store.Image{
 		GuestDigest: base.GuestDigest, CreatedAt: time.Now().UTC(), Base: base.Digest, Layers: slices.Clone(layers),
-		Root: cmp.Or(base.Root, base.Base), SourceLayers: base.SourceLayers, Pulled: base.Pulled, Stacked: slices.Clone(base.Stacked), Project: project,
+		Root: cmp.Or(base.Root, base.Base), SourceLayers: base.SourceLayers, Pulled: base.Pulled, Stacked: slices.Clone(base.Stacked), Project: of.Project,
 	}}}
 	defer func() { err = errors.Join(err, b.close()) }()
 	report(Progress{Step: "unpack", Message: fmt.Sprintf("%d layers on top of %s", len(layers), base.Digest)})
@@ -156,12 +164,14 @@ func (s *Store) compose(ctx context.Context, base store.Image, layers []string, 
 		report(Progress{Step: "unpack", Fraction: filledShare * float64(i+1) / float64(len(layers))})
 	}
 	b.reportXattrs()
-	if err := errors.Join(given.restore(b.tree), b.updateAgent()); err != nil {
+	if err := errors.Join(given.restore(b.tree, of), b.updateAgent()); err != nil {
 		return store.Image{}, fmt.Errorf("finalize the image: %w", err)
 	}
-	if project != "" {
-		grantAccess(b.tree)
-		b.image.Owners = []string{project}
+	if of.Project != "" {
+		b.image.Owners = []string{of.Project}
+		if of.Mode != types.ImageModeDocker {
+			grantAccess(b.tree)
+		}
 	}
 	if err := b.pack(ctx); err != nil {
 		return store.Image{}, err
@@ -229,9 +239,12 @@ func nodeFilesOf(t *tree.Tree) nodeFiles {
 }
 
 // restore restores the files and directories that layers removed or replaced.
-func (g nodeFiles) restore(t *tree.Tree) error {
+func (g nodeFiles) restore(t *tree.Tree, of Result) error {
+	if of.Project == "" { // an intermediate image gets only what a sandbox needs
+		of.Mode = types.ImageModeDocker
+	}
 	f := finalizer{Tree: t, now: t.Newest()}
-	if err := errors.Join(f.directories(), f.updateDocker()); err != nil {
+	if err := errors.Join(f.directories(of.Mode), f.updateDocker()); err != nil {
 		return err
 	}
 	for name, n := range g {

@@ -10,7 +10,7 @@ import (
 func TestBuildUpdatesOnlyTheDefaultDockerConfig(t *testing.T) {
 	for before, want := range map[string]string{releasedDockerConfig: dockerConfig, "{}": "{}"} {
 		root := tree.New(tree.DefaultLimits())
-		if err := errors.Join(root.WriteFile(dockerFile, []byte(before), tree.Attr{}), nodeFiles{}.restore(root)); err != nil {
+		if err := errors.Join(root.WriteFile(dockerFile, []byte(before), tree.Attr{}), nodeFiles{}.restore(root, Result{})); err != nil {
 			t.Fatal(err)
 		}
 		if got, err := root.ReadFile(dockerFile, maxTextFile); err != nil || string(got) != want {

@@ -4,19 +4,28 @@ import (
 	"bytes"
 	"errors"
 	"path"
+	"regexp"
 	"slices"
 	"strings"
 
 	"golang.org/x/sys/unix"
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
+	"github.com/cloister-dev/cloister/internal/core/types"
+	"github.com/cloister-dev/cloister/internal/image/recipe"
 	"github.com/cloister-dev/cloister/internal/image/tree"
 )
 
 const (
 	maxTextFile   = 4 << 20
 	guestHostname = "sandbox"
+
+	machineID, dbusMachineID = "/etc/machine-id", "/var/lib/dbus/machine-id"
+	removedFile              = "/etc/cloister/removed"
 )
+
+// hostKey matches the files that `ssh-keygen -A` creates.
+var hostKey = regexp.MustCompile(`/ssh_host_(rsa|dsa|ecdsa|ed25519)_key(\.pub)?$`)
 
 // finalizer prepares a tree for use by sandboxes. Added files get the tree's newest modification time, so the same source always gives the
 // same image.
@@ -27,29 +36,39 @@ type finalizer struct {
 
 // finalize prepares the tree and returns the digest of the guest agent that it added, or "". A tree that was finalized before gets only the
 // required directories and permissions, and this node's agent and network files.
-func (s *Store) finalize(t *tree.Tree, finalized bool) (guestDigest string, err error) {
+func (b *build) finalize() (guestDigest string, err error) {
 	var guest []byte
-	if s.cfg.Guest != nil {
+	if s := b.store; s.cfg.Guest != nil {
 		if guest, err = s.cfg.Guest(); err != nil {
 			return "", err
 		}
 		guestDigest = s.agentDigest(guest)
 	}
-	f := finalizer{Tree: t, now: t.Newest()}
+	f, docker := finalizer{Tree: b.tree, now: b.tree.Newest()}, b.image.Mode == types.ImageModeDocker
 	steps := []func() error{
-		f.directories,
+		func() error { return f.directories(b.image.Mode) },
 		func() error { return f.guest(guest) },
-		func() error { return f.network(s.cfg.Nameservers) },
+		func() error { return f.network(b.store.cfg.Nameservers) },
 	}
-	if !finalized {
-		steps = append(steps, f.user, f.sudo, f.profile, f.python, f.services, f.identity, f.mounts, f.docker, f.gdb)
+	switch user := func() error { return f.user(b.req.Account) }; {
+	case b.finalized():
+	case !docker:
+		steps = append(steps, user, f.sudo, f.profile, f.python, f.services, f.identity, f.mounts, f.docker, f.gdb)
+	case b.source.Kind == KindDebian: // it stands for Debian's official image
+		steps = append(steps, f.mounts, f.services)
+	default:
+		steps = append(steps, f.mounts)
 	}
 	for _, step := range steps {
 		if err := step(); err != nil {
 			return "", err
 		}
 	}
-	grantAccess(t)
+	if docker { // Docker creates it at each start, and fails there if it is a file
+		_, _, _ = f.Mkdir(path.Join("/", b.image.Config.WorkDir), f.attr(0o755))
+	} else {
+		grantAccess(b.tree)
+	}
 	return guestDigest, nil
 }
 
@@ -74,27 +93,32 @@ func (f finalizer) attr(perm uint32) tree.Attr { return tree.Attr{Perm: perm, Se
 // exists reports whether the path exists. A dangling symbolic link counts.
 func (f finalizer) exists(name string) bool { return f.LookupLink(name) != nil }
 
-func (f finalizer) directories() error {
+// directories creates the directories that a sandbox needs, and those that E2B's templates have.
+func (f finalizer) directories(mode types.ImageMode) error {
 	for _, d := range []struct {
-		path string
-		perm uint32
+		path   string
+		perm   uint32
+		needed bool
 	}{
-		{"/proc", 0o555},
-		{"/sys", 0o555},
-		{"/dev", 0o755},
-		{"/run", 0o755},
-		{"/etc", 0o755},
-		{"/home", 0o755},
-		{"/root", 0o700},
-		{"/usr/local/bin", 0o755},
-		{"/var/tmp", 0o1777},
-		{"/tmp", 0o1777},
+		{"/proc", 0o555, true},
+		{"/sys", 0o555, true},
+		{"/dev", 0o755, true},
+		{"/run", 0o755, true},
+		{"/etc", 0o755, true},
+		{"/home", 0o755, false},
+		{"/root", 0o700, false},
+		{"/usr/local/bin", 0o755, true},
+		{"/var/tmp", 0o1777, false},
+		{"/tmp", 0o1777, true},
 	} {
+		if mode == types.ImageModeDocker && !d.needed {
+			continue
+		}
 		n, _, err := f.Mkdir(d.path, f.attr(d.perm))
 		if err != nil {
 			return err
 		}
-		if d.perm == 0o1777 {
+		if d.perm == 0o1777 && mode != types.ImageModeDocker {
 			n.Mode = unix.S_IFDIR | d.perm
 		}
 	}
@@ -171,8 +195,11 @@ func (f finalizer) profile() error {
 	return f.rewrite(name, changed, f.attr(0o644))
 }
 
-func (f finalizer) user() error {
-	var a accounts
+func (f finalizer) user(plan recipe.Account) error {
+	if plan.Omitted {
+		return nil
+	}
+	a := accounts{firstID: plan.FirstID}
 	files := []struct {
 		path string
 		text *[]string
@@ -329,18 +356,30 @@ func (f finalizer) services() error {
 	return f.WriteFile(locale, []byte("LANG=C.UTF-8\n"), f.attr(0o644))
 }
 
-// identity removes the machine-id and the SSH host keys, which all sandboxes of the image would otherwise share.
+// identity removes the machine ID and the SSH host keys, which all users of the image know. It lists them for the guest agent, which
+// generates new ones.
 func (f finalizer) identity() error {
-	f.Remove("/var/lib/dbus/machine-id")
-	if dir := f.Lookup("/etc/ssh"); dir != nil && dir.IsDir() {
-		for _, name := range dir.Names() {
-			if strings.HasPrefix(name, "ssh_host_") {
-				f.Remove("/etc/ssh/" + name)
-			}
+	var removed []string
+	for _, key := range f.Glob("/etc/ssh/ssh_host_*") {
+		if hostKey.MatchString(key) {
+			f.Remove(key)
+			removed = []string{"ssh-host-keys"}
 		}
 	}
-	if !f.exists("/etc/machine-id") {
-		return nil
+	for _, name := range []string{dbusMachineID, machineID} {
+		if n := f.Lookup(name); n != nil && n.Size() > 0 && !slices.Contains(removed, "machine-id") {
+			removed = append(removed, "machine-id")
+		}
 	}
-	return f.ReplaceFile("/etc/machine-id", nil, f.attr(0o644))
+	var err error
+	if f.exists(machineID) {
+		err = f.ReplaceFile(machineID, nil, f.attr(0o644))
+	}
+	if f.exists(dbusMachineID) {
+		err = errors.Join(err, f.Symlink(machineID, dbusMachineID, f.attr(0o777)))
+	}
+	if len(removed) == 0 {
+		return err
+	}
+	return errors.Join(err, f.WriteFile(removedFile, unlines(removed), f.attr(0o644)))
 }

@@ -28,9 +28,9 @@ func TestPushOmitsHiddenFiles(t *testing.T) {
 				defer closeTest(t, r)
 				return record(t, r, files...)
 			}
-			img, err := s.ComposeFinal(t.Context(), base(t, s).Digest, []string{layer(tt.dir+"/file", marker), layer(".wh."+tt.dir, "", "app", "1")}, "course", nil)
+			img, err := s.ComposeFinal(t.Context(), base(t, s).Digest, []string{layer(tt.dir+"/file", marker), layer(".wh."+tt.dir, "", "app", "1")}, Result{Project: "course"}, nil)
 			if err == nil && tt.derived {
-				img, err = s.ComposeFinal(t.Context(), img.Digest, []string{layer("more", "1")}, tt.pusher, nil)
+				img, err = s.ComposeFinal(t.Context(), img.Digest, []string{layer("more", "1")}, Result{Project: tt.pusher}, nil)
 			}
 			if err != nil {
 				t.Fatal(err)

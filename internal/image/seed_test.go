@@ -33,7 +33,7 @@ func finalOnTop(t *testing.T, s *Store, project string, under store.Image, files
 	t.Helper()
 	r := s.NewRecorder()
 	defer closeTest(t, r)
-	img, err := s.ComposeFinal(t.Context(), under.Digest, []string{record(t, r, files...)}, project, nil)
+	img, err := s.ComposeFinal(t.Context(), under.Digest, []string{record(t, r, files...)}, Result{Project: project}, nil)
 	if err != nil {
 		t.Fatal(err)
 	}

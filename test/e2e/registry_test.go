@@ -1,8 +1,10 @@
 package e2e_test
 
 import (
+	"errors"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 
 	v1 "github.com/google/go-containerregistry/pkg/v1"
@@ -52,4 +54,22 @@ func pushTaskImages(t *testing.T, to *registry.Registry) {
 	} {
 		to.Push("task:"+tag, registry.Image(t, config, tree))
 	}
+	server := t.TempDir()
+	for name, text := range map[string]string{
+		"etc/ssh/ssh_host_rsa_key": "known", "etc/machine-id": "known", "usr/local/bin/tool": "", "home/user/report": "",
+		"usr/bin/ssh-keygen": "#!/bin/sh\necho $$new >/etc/ssh/ssh_host_rsa_key", "etc/init.d/web": "#!/bin/sh\n: >/started", "etc/rc2.d/S01web": "",
+		"etc/init.d/dead": "#!/bin/sh\n[ $1 = start ] # status_of_proc", "etc/rc2.d/S01dead": "",
+	} {
+		file, mode := filepath.Join(server, name), os.FileMode(0o644)
+		if strings.HasPrefix(text, "#!") {
+			mode = 0o755
+		}
+		if err := errors.Join(os.MkdirAll(filepath.Dir(file), 0o755), os.WriteFile(file, []byte(text), mode)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if tmp := filepath.Join(server, "tmp"); errors.Join(os.Mkdir(tmp, 0o700), os.Chmod(tmp, os.ModeSticky|0o777)) != nil {
+		t.Fatal("cannot create", tmp)
+	}
+	to.Push("task:server", registry.Image(t, v1.Config{User: "ada", WorkingDir: "/tmp"}, harness.TinyTree(t, "stat", "id"), tree, server))
 }

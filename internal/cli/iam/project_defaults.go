@@ -95,6 +95,23 @@ func (a iamCommands) projectBuildEnv() *cobra.Command {
 	}
 }
 
+func (a iamCommands) projectImageMode() *cobra.Command {
+	return &cobra.Command{
+		Use:   "image-mode NAME docker|e2b",
+		Short: "Set whether a project's images behave as in Docker or as on E2B",
+		Long: "Set what builds and pulls add to an image.\n\n" +
+			"With docker, the image's files, accounts and keys stay unchanged, its USER and WORKDIR apply, and no service starts.\n" +
+			"With e2b, the default, it gets the account user, sudo and other tools, and its services start.\n" +
+			"Existing templates retain their mode until they are built again.",
+		Example:           "  cloister project image-mode evals docker",
+		Args:              command.Exactly(2, "a project and docker or e2b"),
+		ValidArgsFunction: a.Complete(1, command.ProjectNames),
+		RunE: func(c *cobra.Command, args []string) error {
+			return a.setDefaults(c, args[0], client.UpdateProjectRequest{ImageMode: &args[1]})
+		},
+	}
+}
+
 func (a iamCommands) projectImageUser() *cobra.Command {
 	return &cobra.Command{
 		Use:   "image-user NAME on|off",
@@ -140,6 +157,7 @@ func defaultsRows(w io.Writer, p *client.Project) {
 		{"engine", p.Engine},
 		{"create wait", p.CreateWait},
 		{"build env", p.BuildEnv},
+		{"image mode", p.ImageMode},
 		{"retain paused", p.RetainPaused},
 		{"retain snapshots", p.RetainSnapshots},
 		{"retain templates", p.RetainTemplates},

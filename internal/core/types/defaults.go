@@ -37,6 +37,8 @@ type SandboxDefaults struct {
 	BuildEnv string `json:"build_env,omitempty"`
 	// ImageUser applies the USER and WORKDIR of an image to the sandboxes that are created from its name.
 	ImageUser bool `json:"image_user,omitempty"`
+	// ImageMode applies to new builds, and to creates from image names.
+	ImageMode ImageMode `json:"image_mode,omitempty"`
 	// Services is valid for ParseServices. Like Retention, it also applies to existing objects.
 	Services  string    `json:"services,omitempty"`
 	Retention Retention `json:"retention,omitzero"`

@@ -14,7 +14,7 @@ type Level int
 
 const (
 	// CurrentLevel is the level of this build.
-	CurrentLevel Level = 5
+	CurrentLevel Level = 6
 	// ClusterLevel is the level of the newest feature that needs a finished upgrade.
 	ClusterLevel Level = 5
 	// ClusterRelease is the first release of ClusterLevel.
@@ -47,6 +47,8 @@ const (
 	FeatureChunkDigests
 	FeatureGrants
 	FeatureHiddenImageNames
+
+	FeatureDockerMode
 )
 
 // features has the level that introduced each feature, and a clause that describes an older version.
@@ -79,6 +81,8 @@ var features = [...]struct {
 	FeatureChunkDigests:     {5, "cannot fetch an image by the digest of its chunk list"},
 	FeatureGrants:           {5, "presents no grants to its peers"},
 	FeatureHiddenImageNames: {5, "cannot fetch an image whose name in the bucket hides its digest"},
+
+	FeatureDockerMode: {6, "cannot build in the image mode docker"},
 }
 
 // Level returns the level that introduced the feature.

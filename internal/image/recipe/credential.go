@@ -29,7 +29,7 @@ func IsCredential(name string) bool {
 // IsBuildOnly reports whether a template omits the variable of an ENV step. retain is a value of types.SandboxDefaults.BuildEnv.
 func IsBuildOnly(name, retain string) bool {
 	if retain == types.BuildEnvNone {
-		return name != ServicesVariable && name != StartOnBootVariable // they are settings of the template
+		return name != ServicesVariable && name != StartOnBootVariable && name != types.ImageModeVariable // they are settings of the template
 	}
 	return retain == types.BuildEnvNonSecret && IsCredential(name)
 }

@@ -59,6 +59,14 @@ const echoLikeSh = `[ "$(/bin/sh -c 'echo "\t"')" = '\t' ] || shopt -s xpg_echo 
 
 var echoWithEscape = regexp.MustCompile(`(?s)\becho\b.*\\[abcefnrtv0\\]`)
 
+// WithEchoOfSh returns a command whose echo treats escapes as the image's sh does.
+func WithEchoOfSh(command string) string {
+	if echoWithEscape.MatchString(command) {
+		return echoLikeSh + command
+	}
+	return command
+}
+
 func (d *reader) run(c *instructions.RunCommand, line int) error {
 	mounts, err := d.runFlags(c, line)
 	if err != nil {
@@ -71,8 +79,8 @@ func (d *reader) run(c *instructions.RunCommand, line int) error {
 	if strings.TrimSpace(command) == "" {
 		return lineError(line, "RUN without a command")
 	}
-	if c.PrependShell && d.shell == nil && echoWithEscape.MatchString(command) {
-		command = echoLikeSh + command
+	if c.PrependShell && d.shell == nil {
+		command = WithEchoOfSh(command)
 	}
 	kind := Run
 	if len(mounts) > 0 {

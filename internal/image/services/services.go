@@ -97,6 +97,9 @@ func describe(t *tree.Tree, name string) Service {
 		s.Skipped = u.unmetCondition(t) + " is not met"
 	case own == nil && t.Lookup(script) != nil: // a package's script waits for readiness and needs nothing from systemd
 		s.Command = recipe.Quote(script) + " start"
+		if text, _ := t.ReadFile(script, maxUnitSize); strings.Contains(string(text), "status_of_proc") { // such a start can succeed without a daemon
+			s.Command += fmt.Sprintf(" && { for i in 1 2 3 4 5; do %s status >/dev/null && exit; %s 1; done; %[1]s status; }", recipe.Quote(script), system("sleep"))
+		}
 	default:
 		var err error
 		if s.Command, err = u.command(); err != nil {

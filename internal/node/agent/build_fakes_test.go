@@ -76,7 +76,7 @@ func (f *fakeImages) Compose(_ context.Context, base string, layers []string, _ 
 	return f.add(name), nil
 }
 
-func (f *fakeImages) ComposeFinal(ctx context.Context, base string, layers []string, _ string, report func(image.Progress)) (store.Image, error) {
+func (f *fakeImages) ComposeFinal(ctx context.Context, base string, layers []string, _ image.Result, report func(image.Progress)) (store.Image, error) {
 	if len(layers) == 0 {
 		return f.Get(ctx, base)
 	}

@@ -86,7 +86,7 @@ func baseKey(o *buildSpec) string {
 			return ""
 		}
 	}
-	sum := sha256.Sum256([]byte(strings.Join(append(slices.Clone(r.Sources), r.Username, r.Password, o.cache, fmt.Sprint(r.Restrictions, r.Unmodified)), "\x00")))
+	sum := sha256.Sum256([]byte(strings.Join(append(slices.Clone(r.Sources), r.Username, r.Password, o.cache, fmt.Sprint(r.Restrictions, r.Unmodified, r.Mode, r.Account)), "\x00")))
 	return hex.EncodeToString(sum[:])
 }
 

@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"path"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -91,14 +93,19 @@ func envOf(entries []string) map[string]string {
 	return env
 }
 
-// baseSettings returns the settings before the first step. Sandboxes run as "user" in its home directory unless a step changes that. Only
-// an image that was pushed from a template brings its own user and working directory.
+// baseSettings returns the settings before the first step. In E2B's mode, sandboxes run as "user" in its home directory unless a step
+// changes that, or the image was pushed from a template.
 func baseSettings(o *buildSpec, base *image.Built) types.GuestSettings {
 	if o.base != "" {
 		return o.guest
 	}
 	g := types.GuestSettings{Env: envOf(base.Config.Env)}
-	if base.Config.Labels[image.LabelRootFS] != "" {
+	delete(g.Env, types.ImageModeVariable)
+	if base.Mode == types.ImageModeDocker {
+		g.Env = envOf(append(slices.Clip(base.Config.Env), types.ImageModeVariable+"="+string(base.Mode)))
+		user, _, _ := strings.Cut(base.Config.User, ":")
+		g.User, g.WorkDir = cmp.Or(user, "root"), path.Join("/", base.Config.WorkDir)
+	} else if base.Config.Labels[image.LabelRootFS] != "" {
 		g.User, g.WorkDir = base.Config.User, base.Config.WorkDir
 	}
 	return g

@@ -28,7 +28,7 @@ func (r *run) dropImageAccount(env map[string]string) {
 func (r *run) dropAccount(ctx context.Context, digest string) error {
 	env := maps.Clone(r.guest.Env)
 	r.guest.Env = env
-	if r.dropImageAccount(env); env["HOME"] == "" {
+	if r.dropImageAccount(env); env["HOME"] == "" || r.asDocker() {
 		return nil
 	}
 	return r.images.Inspect(ctx, digest, func(t *tree.Tree) error {

@@ -78,7 +78,7 @@ type Images interface {
 	Build(ctx context.Context, r image.Request, progress func(image.Progress)) (image.Built, error)
 	Get(ctx context.Context, digest string) (store.Image, error)
 	Compose(ctx context.Context, base string, layers []string, progress func(image.Progress)) (store.Image, error)
-	ComposeFinal(ctx context.Context, base string, layers []string, project string, progress func(image.Progress)) (store.Image, error)
+	ComposeFinal(ctx context.Context, base string, layers []string, of image.Result, progress func(image.Progress)) (store.Image, error)
 	Prune(ctx context.Context, inUse []string) error
 	Push(ctx context.Context, r image.PushRequest, progress func(image.Progress)) error
 	describer

@@ -80,7 +80,7 @@ func (b *Builder) produce(ctx context.Context, bd *build, o *buildSpec) (buildRe
 	if o.base == "" {
 		r.config = bd.configFor(&base)
 	}
-	if o.base == "" && base.Config.Labels[image.LabelRootFS] == "" {
+	if r.mode = r.guest.ImageMode(); o.base == "" && base.Config.Labels[image.LabelRootFS] == "" && !r.asDocker() {
 		r.imageEnv = r.guest.Env
 	}
 	if !o.plain() || o.tools && base.Missing.Install != "" { // otherwise the base is the result
@@ -119,7 +119,12 @@ func (o *buildSpec) adopt(labels map[string]string) error {
 // result returns the build's result for an image.
 func (r *run) result(im store.Image) buildResult {
 	guest := r.buildOnly.strip(r.guest)
-	guest.OwnHome = true
+	if guest.OwnHome = true; guest.ImageMode() != r.mode { // an ENV step cannot change the mode of a base template
+		delete(guest.Env, types.ImageModeVariable)
+		if r.asDocker() {
+			guest.Env[types.ImageModeVariable] = string(r.mode)
+		}
+	}
 	if r.spec.base == "" && im.Digest != r.base.Digest { // the pulled base survives only in the result
 		im.Added = min(im.Bytes, im.Added+r.base.Added)
 	}
@@ -150,6 +155,7 @@ type run struct {
 	base store.Image
 	// config is the base image's configuration. Steps do not change it.
 	config   *agentv1.ImageConfig
+	mode     types.ImageMode
 	guest    types.GuestSettings    // the current settings
 	keys     []string               // of the current stage's results, by step index
 	stages   map[string]stageResult // the finished stages, by name
@@ -180,10 +186,16 @@ func (r *run) steps(ctx context.Context, first, end int) error {
 	}
 	r.keys = slices.Concat(make([]string, first), keys)
 	n := len(r.spec.steps)
-	cached := !r.spec.force
+	cached, implicit := !r.spec.force, recipe.ImplicitSteps(r.spec.steps[first:end])
 	for i := first; i < end; i++ {
 		s, name := r.spec.steps[i], strconv.Itoa(i+1)
 		r.enterStep(i)
+		if omitted, err := r.omits(ctx, implicit[i-first]); err != nil {
+			return failedAt(name, err)
+		} else if omitted {
+			cached = cached && !s.Force
+			continue
+		}
 		after, err := recipe.After(r.guest, s)
 		if err != nil {
 			return failedAt(name, err)
@@ -319,7 +331,7 @@ func (r *run) compose(ctx context.Context, layers []string) (im store.Image, err
 		return r.base, nil
 	}
 	if r.final {
-		im, err = r.images.ComposeFinal(ctx, r.base.Digest, layers, types.Project(r.spec.cache).String(), r.bd.report)
+		im, err = r.images.ComposeFinal(ctx, r.base.Digest, layers, image.Result{Project: types.Project(r.spec.cache).String(), Mode: r.mode}, r.bd.report)
 	} else {
 		im, err = r.images.Compose(ctx, r.base.Digest, layers, r.bd.report)
 	}

@@ -23,7 +23,7 @@ const serviceTimeout = 2 * time.Minute
 func (r *run) findServices(ctx context.Context, digest string) error {
 	mode, disabled := r.guest.Env[recipe.ServicesVariable], ""
 	switch {
-	case mode == "" && !r.spec.tools: // a bare build uses the image as it is
+	case mode == "" && (!r.spec.tools || r.asDocker()): // such a build uses the image as it is
 		return nil
 	case mode == recipe.ServicesOn:
 	case mode == recipe.ServicesOff:

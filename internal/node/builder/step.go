@@ -47,16 +47,19 @@ func (r *run) performRun(ctx context.Context, s recipe.Step, name string, secret
 	if len(s.Args) > 1 {
 		c.user = s.Args[1]
 	}
+	if r.asDocker() && r.spec.sdk { // ParseDockerfile has done this for other builds
+		c.text = recipe.WithEchoOfSh(c.text)
+	}
 	if cmp.Or(c.user, userOf(&c.guest)) == recipe.DefaultUser { // the image's own users get its variables, as in Docker
 		r.dropImageAccount(c.guest.Env)
 	}
 	status, err := r.agent.run(ctx, c, func(level, line string) { r.bd.output(level, name, line) })
 	// Both messages match those of E2B's hosted service, which users search for.
 	if err != nil {
-		return fmt.Errorf("failed to run command '%s': command failed: %w", wire.Clip(c.text, 500), err)
+		return fmt.Errorf("failed to run command '%s': command failed: %w", wire.Clip(s.Args[0], 500), err)
 	}
 	if status != statusOK {
-		return errdefs.Invalidf("failed to run command '%s': %s", wire.Clip(c.text, 500), status)
+		return errdefs.Invalidf("failed to run command '%s': %s", wire.Clip(s.Args[0], 500), status)
 	}
 	return nil
 }
@@ -73,6 +76,9 @@ func (r *run) performCopy(ctx context.Context, s recipe.Step) error {
 			return err
 		}
 		q.Set(name, text)
+	}
+	if r.asDocker() && s.Type == recipe.Copy && !q.Has("owner") {
+		q.Set("owner", "0:0")
 	}
 	if err := r.copyFiles(ctx, s, q); errors.Is(err, errdefs.ErrNotFound) { // a missing upload
 		return err

@@ -1,10 +1,13 @@
 // Package imagecache lets sandboxes start from image names. It pulls each name once per project, as a template that has the name, follows
 // its tag in the registry, and deletes the template when it is unused.
 //
+// A template has one build for each image mode in use. That of Docker's mode has the tag docker, and also the default tag if it is the only one.
+//
 // The templates are its only durable state. Cache.mu guards the times of uses and lookups, and no call is made under it.
 package imagecache
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -35,6 +38,8 @@ type Caller struct {
 	Role types.KeyRole
 	// MayBuild returns ErrDenied unless the caller may build templates.
 	MayBuild func() error
+	// Mode overrides the project's image mode.
+	Mode types.ImageMode
 }
 
 func (c Caller) mayPull() error {
@@ -48,6 +53,15 @@ func (c Caller) mayPull() error {
 type key struct {
 	project types.Project
 	image   imagename.Name
+	mode    types.ImageMode
+}
+
+// tag returns the tag of the build in the key's mode.
+func (k key) tag() string {
+	if k.mode == types.ImageModeDocker {
+		return string(k.mode)
+	}
+	return types.DefaultTag
 }
 
 // refresh is a lookup in the background.
@@ -100,7 +114,7 @@ func (c *Cache) Run(ctx context.Context) {
 // Resolve returns the ready build of an image name, and pulls it if necessary. A cached image never waits for its registry.
 // Errors: those of Pull; those of templates.PullError. If ctx ends first, the pull continues.
 func (c *Cache) Resolve(ctx context.Context, ref string, by Caller) (types.Template, types.Build, error) {
-	k, err := keyOf(ctx, ref)
+	k, err := c.keyOf(ctx, ref, by.Mode)
 	if err != nil {
 		return types.Template{}, types.Build{}, err
 	}
@@ -108,7 +122,7 @@ func (c *Cache) Resolve(ctx context.Context, ref string, by Caller) (types.Templ
 	if err != nil {
 		return t, types.Build{}, err
 	}
-	if b, ok := c.usable(&t); ok || templates.CanPull(&b) && by.mayPull() != nil { // an eviction must not take the image from such a caller
+	if b, ok := c.usable(&t, k); ok || templates.CanPull(&b) && by.mayPull() != nil { // an eviction must not take the image from such a caller
 		if c.markUsed(k, t.ID) && by.mayPull() == nil {
 			c.queueRefresh(refresh{k, by.Role})
 		}
@@ -125,9 +139,10 @@ func (c *Cache) Resolve(ctx context.Context, ref string, by Caller) (types.Templ
 	return c.await(ctx, k, p.Build)
 }
 
-func keyOf(ctx context.Context, ref string) (key, error) {
+func (c *Cache) keyOf(ctx context.Context, ref string, mode types.ImageMode) (key, error) {
 	image, err := imagename.Parse(ref)
-	return key{types.ScopeOf(ctx).Project(), image}, err
+	project := types.ScopeOf(ctx).Project()
+	return key{project, image, cmp.Or(mode, c.cluster.Defaults.Of(project).ImageMode, types.ImageModeE2B)}, err
 }
 
 // find returns the template of an image, or the zero value.
@@ -140,8 +155,11 @@ func (c *Cache) find(ctx context.Context, k key) (types.Template, error) {
 }
 
 // usable returns the current build of a template, unless the cluster has lost its image.
-func (c *Cache) usable(t *types.Template) (types.Build, bool) {
-	b, ok := t.Tagged(types.DefaultTag)
+func (c *Cache) usable(t *types.Template, k key) (types.Build, bool) {
+	b, ok := t.Tagged(k.tag())
+	if k.mode != types.ImageModeDocker && t.Tags[string(types.ImageModeDocker)].BuildID == b.ID {
+		return types.Build{}, false
+	}
 	return b, ok && (c.cluster.Nodes.Fetchable(b.ImageDigest) || c.cluster.Nodes.HasUnregistered(time.Now()))
 }
 

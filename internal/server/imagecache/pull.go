@@ -10,6 +10,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/image/imagename"
+	"github.com/cloister-dev/cloister/internal/server/templates"
 )
 
 // startTimeout limits a lookup, and then the start of a build.
@@ -24,7 +25,7 @@ type Pull struct {
 // Pull makes a cached image match its registry, and returns without waiting. The caller must have the permission to build.
 // Errors: ErrInvalid; ErrNotFound, ErrDenied and ErrUnavailable from the registry; those of a build's start.
 func (c *Cache) Pull(ctx context.Context, ref string, by types.KeyRole) (Pull, error) {
-	k, err := keyOf(ctx, ref)
+	k, err := c.keyOf(ctx, ref, "")
 	if err != nil {
 		return Pull{}, err
 	}
@@ -58,10 +59,13 @@ func (c *Cache) pull(ctx context.Context, k key, by types.KeyRole, want need) (P
 // start returns the build that meets a need, and starts it if necessary. During a backoff, it returns the failed build.
 func (c *Cache) start(ctx context.Context, k key, by types.KeyRole, want need) (Pull, error) {
 	t, err := c.find(ctx, k)
-	if newest, _ := t.Newest(); err != nil || newest.State == types.BuildBuilding {
-		return Pull{t.ID, newest.ID}, err
+	if err != nil {
+		return Pull{}, err
 	}
-	current, usable := c.usable(&t)
+	if i := slices.IndexFunc(t.Builds, k.isPulledBy); i >= 0 {
+		return Pull{t.ID, t.Builds[i].ID}, nil
+	}
+	current, usable := c.usable(&t, k)
 	usable = usable && (want != withUser || hasUser(&current))
 	if usable && want != upToDate {
 		return Pull{t.ID, current.ID}, nil
@@ -76,7 +80,21 @@ func (c *Cache) start(ctx context.Context, k key, by types.KeyRole, want need) (
 	if want != upToDate && inBackoff(&t, source) {
 		return Pull{t.ID, t.Builds[0].ID}, nil
 	}
-	return c.build(ctx, k, source, by)
+	return c.build(ctx, k, templates.ImageBuild{Image: k.image, Source: source, By: by, Mode: k.mode, Tags: k.tagsIn(&t)})
+}
+
+// isPulledBy reports whether a build is running in the key's mode.
+func (k key) isPulledBy(b types.Build) bool {
+	return b.State == types.BuildBuilding && slices.Contains(b.Tags, string(types.ImageModeDocker)) == (k.mode == types.ImageModeDocker)
+}
+
+// tagsIn returns the tags of a new build in the key's mode.
+func (k key) tagsIn(t *types.Template) []string {
+	other := key{mode: types.ImageModeE2B}
+	if k.mode == types.ImageModeDocker && t.Tags[k.tag()].BuildID == t.Tags[types.DefaultTag].BuildID && !slices.ContainsFunc(t.Builds, other.isPulledBy) {
+		return []string{types.DefaultTag, k.tag()}
+	}
+	return []string{k.tag()}
 }
 
 func isFrom(b *types.Build, source imagename.Name) bool {
@@ -117,11 +135,11 @@ func (c *Cache) lookUp(ctx context.Context, k key, by types.KeyRole) (imagename.
 }
 
 // build starts a build. If the project's quota is full, its idle images make way, least recently used first.
-func (c *Cache) build(ctx context.Context, k key, source imagename.Name, by types.KeyRole) (Pull, error) {
+func (c *Cache) build(ctx context.Context, k key, pull templates.ImageBuild) (Pull, error) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), startTimeout) // a disconnect must not leave a build half started
 	defer cancel()
 	for {
-		t, b, err := c.templates.BuildImage(ctx, k.image, source, by)
+		t, b, err := c.templates.BuildImage(ctx, pull)
 		if errdefs.CodeOf(err) != errdefs.CodeQuota || !c.evictFor(ctx, k) {
 			return Pull{t.ID, b.ID}, err
 		}

@@ -18,7 +18,7 @@ func (c *Cache) ResolveWithUser(ctx context.Context, ref string, by Caller) (typ
 	if err != nil || hasUser(&b) {
 		return t, b, err
 	}
-	k, _ := keyOf(ctx, ref) // Resolve has parsed it
+	k, _ := c.keyOf(ctx, ref, by.Mode) // Resolve has parsed it
 	if b.CreatedAt.Before(c.started) || time.Since(b.FinishedAt) >= lookupTTL {
 		if err := by.mayPull(); err != nil {
 			return t, b, fmt.Errorf("image %s must be pulled again for its USER and WORKDIR: %w", k.image, err)

@@ -21,6 +21,7 @@ type DefaultsChange struct {
 	// BuildEnv cannot be removed.
 	BuildEnv  *string
 	ImageUser *bool
+	ImageMode *string
 	// The periods of the project's retention rules.
 	RetainPaused, RetainSnapshots, RetainTemplates *string
 	Services                                       *[]string
@@ -40,7 +41,7 @@ func (ps *Manager) CheckDefaults(h DefaultsChange) error {
 	}
 	return cmp.Or(
 		parses(h.Engine, types.ParseEngine), parses(h.CheckpointEvery, types.ParseCheckpointInterval), parses(h.CreateWait, types.ParseCreateWait),
-		parses(h.RetainPaused, types.ParseRetention), parses(h.RetainSnapshots, types.ParseRetention), parses(h.RetainTemplates, types.ParseRetention),
+		parses(h.ImageMode, types.ParseImageMode), parses(h.RetainPaused, types.ParseRetention), parses(h.RetainSnapshots, types.ParseRetention), parses(h.RetainTemplates, types.ParseRetention),
 	)
 }
 
@@ -59,6 +60,7 @@ func (h DefaultsChange) apply(d types.SandboxDefaults, now time.Time) types.Sand
 	assign(&d.CreateWait, h.CreateWait)
 	assign(&d.BuildEnv, h.BuildEnv)
 	assign(&d.ImageUser, h.ImageUser)
+	assign(&d.ImageMode, (*types.ImageMode)(h.ImageMode))
 	if h.Services != nil {
 		list, _ := types.ParseServices(strings.Join(*h.Services, ",")) // CheckDefaults has accepted it
 		d.Services = types.FormatServices(list)

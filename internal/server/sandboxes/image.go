@@ -21,6 +21,7 @@ import (
 // Metadata keys for what E2B's SDKs have no option for.
 const (
 	keyImage     = types.LabelPrefix + "image"
+	keyImageMode = types.LabelPrefix + "image-mode"
 	keyImageUser = types.LabelPrefix + "image-user"
 	keySize      = types.LabelPrefix + "size"
 )
@@ -41,6 +42,15 @@ func applyMetadata(req *CreateRequest) error {
 		return err
 	} else if on && !imagename.Has(req.Template) {
 		return errdefs.Invalidf("metadata %s applies only to image names; set the user of template %.80q in its build", keyImageUser, req.Template)
+	}
+	if text, ok := req.Metadata[keyImageMode]; ok {
+		var err error
+		if req.Puller.Mode, err = types.ParseImageMode(strings.ToLower(text)); err != nil {
+			return fmt.Errorf("metadata %s: %w", keyImageMode, err)
+		}
+		if !imagename.Has(req.Template) {
+			return errdefs.Invalidf("metadata %s applies only to image names; set %s in the build of template %.80q", keyImageMode, types.ImageModeVariable, req.Template)
+		}
 	}
 	size, err := parseSize(req.Metadata[keySize])
 	req.Resources = cluster.OrElse(req.Resources, size)
@@ -94,7 +104,7 @@ func (c *Manager) resolveImage(ctx context.Context, req *CreateRequest) (types.T
 		resolve = c.images.ResolveWithUser
 	}
 	t, b, err := resolve(ctx, req.Template, req.Puller)
-	if err != nil {
+	if err != nil || b.Guest.ImageMode() == types.ImageModeDocker {
 		return t, b, err
 	}
 	if asImage {

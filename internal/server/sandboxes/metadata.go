@@ -65,7 +65,7 @@ func (c *Manager) lockRunning(ctx context.Context, id types.SandboxID, purpose s
 
 // checkReservedKeys rejects a key with Cloister's prefix that has no meaning, such as a misspelled one.
 func checkReservedKeys(metadata map[string]string) error {
-	settable := []string{types.KeyCheckpointEvery, types.KeyCreateWait, types.KeyEngine, keyImage, keyImageUser, types.KeyMounts, types.KeyName, types.KeyNetwork, cluster.KeyNodeAffinity, cluster.KeyNodeSelector, keySize, cluster.KeySticky, cluster.KeyTolerations}
+	settable := []string{types.KeyCheckpointEvery, types.KeyCreateWait, types.KeyEngine, keyImage, keyImageMode, keyImageUser, types.KeyMounts, types.KeyName, types.KeyNetwork, cluster.KeyNodeAffinity, cluster.KeyNodeSelector, keySize, cluster.KeySticky, cluster.KeyTolerations}
 	for key := range metadata {
 		stamped := key == types.KeyUser || key == types.KeyWorkshop || key == types.KeyParticipant || key == types.KeySeat
 		if strings.HasPrefix(key, types.LabelPrefix) && !stamped && !slices.Contains(settable, key) {

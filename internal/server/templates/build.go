@@ -60,6 +60,8 @@ type Recipe struct {
 	Secrets map[string]string
 	// SDK marks a build through E2B's API. It can merge with an identical one, and the project decides which variables it retains.
 	SDK bool
+	// Mode overrides the project's image mode.
+	Mode types.ImageMode
 }
 
 // imagePollInterval is how often EnsureTemplate checks for a node that has the image.
@@ -266,11 +268,14 @@ func (c *Manager) setSize(t *task, size types.Resources) {
 	t.message.Resources, t.message.DefaultResources = wire.ResourcesToWire(size), size == c.cluster.Limits.DefaultResources
 }
 
-// checkWaiting returns ErrNotFound or ErrConflict unless a build can be started.
+// checkWaiting returns ErrNotFound, ErrInvalid or ErrConflict unless a build can be started.
 func checkWaiting(t *types.Template, id string) error {
 	b, ok := t.Result(id)
 	if !ok {
 		return errdefs.NotFoundf("build %.80q of template %s does not exist", id, t.ID)
+	}
+	if b.State == types.BuildFailed { // the SDKs retry a rejected start, and Harbor takes a conflict for a build to wait for
+		return errdefs.Invalidf("build %s has failed: %s; request a new build", id, b.Error)
 	}
 	if b.State != types.BuildWaiting {
 		return errdefs.Conflictf("build %s is %s; request a new build", id, b.State)
@@ -355,6 +360,13 @@ func (c *Manager) plan(ctx context.Context, t types.Template, id string, r Recip
 		if next.onlyFor = base.OnlyFor; r.StartCommand == "" {
 			inherit(next.message, base)
 		}
+	}
+	mode, err := c.modeOf(&t, &r, &base)
+	if err != nil {
+		return task{}, err
+	}
+	if mode == types.ImageModeDocker {
+		next.message.ImageMode = string(mode)
 	}
 	if substitutable {
 		if _, b, err := c.ResolveBuild(ctx, DefaultTemplate); err == nil && b.ID != id && c.cluster.Nodes.Trusts(t.Project, b.OnlyFor) {

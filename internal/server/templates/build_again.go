@@ -39,29 +39,30 @@ type retainedRecipe struct {
 
 // storedRecipe is the stored form of a retainedRecipe without credentials.
 type storedRecipe struct {
-	Sources      []string      `json:"sources,omitempty"`
-	By           types.KeyRole `json:"by"`
-	FromTemplate string        `json:"from_template,omitempty"`
-	Steps        []recipe.Step `json:"steps,omitempty"`
-	StartCommand string        `json:"start_command,omitempty"`
-	ReadyCommand string        `json:"ready_command,omitempty"`
-	Force        bool          `json:"force,omitempty"`
-	Bare         bool          `json:"bare,omitempty"`
-	SDK          bool          `json:"sdk,omitempty"`
-	Runs         int           `json:"runs,omitempty"`
+	Sources      []string        `json:"sources,omitempty"`
+	By           types.KeyRole   `json:"by"`
+	FromTemplate string          `json:"from_template,omitempty"`
+	Steps        []recipe.Step   `json:"steps,omitempty"`
+	StartCommand string          `json:"start_command,omitempty"`
+	ReadyCommand string          `json:"ready_command,omitempty"`
+	Force        bool            `json:"force,omitempty"`
+	Bare         bool            `json:"bare,omitempty"`
+	SDK          bool            `json:"sdk,omitempty"`
+	Mode         types.ImageMode `json:"mode,omitempty"`
+	Runs         int             `json:"runs,omitempty"`
 }
 
 func (r *retainedRecipe) stored() storedRecipe {
 	return storedRecipe{
 		Sources: r.Sources, By: r.By, FromTemplate: r.FromTemplate, Steps: r.Steps, StartCommand: r.StartCommand, ReadyCommand: r.ReadyCommand,
-		Force: r.Force, Bare: r.Bare, SDK: r.SDK, Runs: r.runs,
+		Force: r.Force, Bare: r.Bare, SDK: r.SDK, Mode: r.Mode, Runs: r.runs,
 	}
 }
 
 func (s *storedRecipe) retained() *retainedRecipe {
 	return &retainedRecipe{runs: s.Runs, Recipe: Recipe{
 		Sources: s.Sources, By: s.By, FromTemplate: s.FromTemplate, Steps: s.Steps, StartCommand: s.StartCommand, ReadyCommand: s.ReadyCommand,
-		Force: s.Force, Bare: s.Bare, SDK: s.SDK,
+		Force: s.Force, Bare: s.Bare, SDK: s.SDK, Mode: s.Mode,
 	}}
 }
 

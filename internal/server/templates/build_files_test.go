@@ -203,7 +203,7 @@ func TestAnnouncedBuildExpires(t *testing.T) {
 		if got := newest(t, c, "tools"); got.State != types.BuildFailed || !strings.Contains(got.Error, "not started") {
 			t.Errorf("%+v", got)
 		}
-		if _, _, err := c.Templates.StartBuild(t.Context(), "tools", b.ID, servertest.RecipeFrom("a")); !errors.Is(err, errdefs.ErrConflict) {
+		if _, _, err := c.Templates.StartBuild(t.Context(), "tools", b.ID, servertest.RecipeFrom("a")); !errors.Is(err, errdefs.ErrInvalid) {
 			t.Error(err)
 		}
 	})

@@ -43,6 +43,9 @@ func (bd *builder) candidates(msg *agentv1.BuildRequest, evenIfFull bool) ([]sch
 	if msg.GetEgress() != nil {
 		ask.MadeOn = ask.MadeOn.Needing(types.FeatureEgressRules)
 	}
+	if msg.GetImageMode() != "" {
+		ask.MadeOn = ask.MadeOn.Needing(types.FeatureDockerMode)
+	}
 	for _, s := range msg.GetSteps() {
 		if recipe.IsExtended(s.GetType()) {
 			ask.MadeOn = ask.MadeOn.Needing(types.FeatureBuildStages)

@@ -2,6 +2,7 @@ package templates_test
 
 import (
 	"errors"
+	"fmt"
 	"strings"
 	"testing"
 
@@ -43,4 +44,8 @@ func TestRejectedBuildIsMarkedFailed(t *testing.T) {
 		t.Error(err)
 	}
 	failed("announced", "typo", err)
+	_, _, err = c.Templates.StartBuild(t.Context(), "announced", b.ID, typo)
+	if errors.Is(err, errdefs.ErrConflict) || !strings.Contains(fmt.Sprint(err), "typo") {
+		t.Errorf("a retry got %v, want the cause", err)
+	}
 }

@@ -38,14 +38,22 @@ func (c *Manager) LookUpImage(ctx context.Context, image imagename.Name, by type
 	return resp.GetDigest(), err
 }
 
-// BuildImage starts building the template of an image name from a source. Errors: those of BuildTemplate.
-func (c *Manager) BuildImage(ctx context.Context, image, source imagename.Name, by types.KeyRole) (types.Template, types.Build, error) {
-	b := types.Build{ID: NewBuildID(), State: types.BuildWaiting, Tags: []string{types.DefaultTag}, CreatedAt: time.Now().UTC()}
-	t, err := c.announce(ctx, Name{Alias: image.String(), Tag: types.DefaultTag}, b)
+// ImageBuild is a pull of an image name.
+type ImageBuild struct {
+	Image, Source imagename.Name
+	By            types.KeyRole
+	Mode          types.ImageMode
+	Tags          []string
+}
+
+// BuildImage starts building the template of an image name. Errors: those of BuildTemplate.
+func (c *Manager) BuildImage(ctx context.Context, pull ImageBuild) (types.Template, types.Build, error) {
+	b := types.Build{ID: NewBuildID(), State: types.BuildWaiting, Tags: pull.Tags, CreatedAt: time.Now().UTC()}
+	t, err := c.announce(ctx, Name{Alias: pull.Image.String(), Tag: types.DefaultTag}, b)
 	if err != nil {
 		return t, b, err
 	}
-	started, build, err := c.StartBuild(ctx, string(t.ID), b.ID, Recipe{Sources: []string{source.String()}, By: by, Bare: true})
+	started, build, err := c.StartBuild(ctx, string(t.ID), b.ID, Recipe{Sources: []string{pull.Source.String()}, By: pull.By, Bare: true, Mode: pull.Mode})
 	if err != nil {
 		c.abandonBuild(ctx, t.ID, b.ID, err)
 	}

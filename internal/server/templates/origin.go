@@ -152,7 +152,7 @@ func (c *Manager) pullAgain(ctx context.Context, id types.TemplateID, build stri
 
 // pullOrigin builds the origin of a build in the lane of pulls, and waits for the result.
 func (c *Manager) pullOrigin(ctx context.Context, t types.Template, b *types.Build) (Build, error) {
-	next, err := c.plan(ctx, t, NewBuildID(), Recipe{Sources: []string{b.Origin.Source}, By: b.Origin.By, Bare: !b.Origin.Tools})
+	next, err := c.plan(ctx, t, NewBuildID(), Recipe{Sources: []string{b.Origin.Source}, By: b.Origin.By, Bare: !b.Origin.Tools, Mode: b.Guest.ImageMode()})
 	if err != nil {
 		return Build{}, err
 	}

@@ -4601,6 +4601,11 @@ export interface components {
              * @enum {string}
              */
             engine?: "gvisor" | "qemu" | "container";
+            /**
+             * @description With docker, builds and pulls leave an image unchanged, and apply its USER and WORKDIR. With e2b, the default, they prepare it as E2B does.
+             * @enum {string}
+             */
+            image_mode?: "docker" | "e2b";
             /** @description Sandboxes that are created from an image name use the image's USER and WORKDIR. */
             image_user?: boolean;
             images: number;
@@ -5507,6 +5512,11 @@ export interface components {
              * @enum {string}
              */
             engine?: "gvisor" | "qemu" | "container" | "";
+            /**
+             * @description With docker, builds and pulls leave an image unchanged, and apply its USER and WORKDIR. With e2b, the default, they prepare it as E2B does.
+             * @enum {string}
+             */
+            image_mode?: "docker" | "e2b";
             /** @description Sandboxes that are created from an image name use the image's USER and WORKDIR. */
             image_user?: boolean;
             quota: components["schemas"]["SetQuota"];

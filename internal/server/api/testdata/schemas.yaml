@@ -730,6 +730,9 @@ Project:
     description: The variables that a template retains from a build through E2B's API. Absent in a project from before 0.5, which retains all.
     enum: [non-secret, all, none]
   image_user: Sandboxes that are created from an image name use the image's USER and WORKDIR.
+  image_mode:
+    description: With docker, builds and pulls leave an image unchanged, and apply its USER and WORKDIR. With e2b, the default, they prepare it as E2B does.
+    enum: [docker, e2b]
   retain_paused: How long a sandbox stays paused before it is deleted, such as 12h or 30d. Absent for no limit.
   retain_snapshots: How long a snapshot stays unused before it is deleted. Absent for no limit.
   retain_templates: How long a template stays unused before it is deleted. Absent for no limit.
@@ -1173,6 +1176,9 @@ UpdateProject:
     description: The variables that a template retains from a build through E2B's API.
     enum: [non-secret, all, none]
   image_user: Sandboxes that are created from an image name use the image's USER and WORKDIR.
+  image_mode:
+    description: With docker, builds and pulls leave an image unchanged, and apply its USER and WORKDIR. With e2b, the default, they prepare it as E2B does.
+    enum: [docker, e2b]
   retain_paused: How long a sandbox stays paused before it is deleted, such as 12h or 30d. Empty or off for no limit.
   retain_snapshots: How long a snapshot stays unused before it is deleted. Empty or off for no limit.
   retain_templates: How long a template stays unused before it is deleted. Empty or off for no limit.

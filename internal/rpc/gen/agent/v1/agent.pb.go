@@ -8101,6 +8101,8 @@ type BuildRequest struct {
 	// With sdk, the variables of ENV steps that the template retains: all, none or non-secret. Empty is all, with a warning. Only nodes
 	// that announce the capability "build_env" omit variables.
 	BuildEnv string `protobuf:"bytes,25,opt,name=build_env,json=buildEnv,proto3" json:"build_env,omitempty"`
+	// "docker" leaves the files of the sources unchanged. Empty is "e2b". Nodes before 0.6 ignore it.
+	ImageMode string `protobuf:"bytes,26,opt,name=image_mode,json=imageMode,proto3" json:"image_mode,omitempty"`
 	// Responses that the registry has just given for the source. The node does not request them again, because registries count that as a pull.
 	Manifests     map[string][]byte `protobuf:"bytes,30,rep,name=manifests,proto3" json:"manifests,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	unknownFields protoimpl.UnknownFields
@@ -8308,6 +8310,13 @@ func (x *BuildRequest) GetSdk() bool {
 func (x *BuildRequest) GetBuildEnv() string {
 	if x != nil {
 		return x.BuildEnv
+	}
+	return ""
+}
+
+func (x *BuildRequest) GetImageMode() string {
+	if x != nil {
+		return x.ImageMode
 	}
 	return ""
 }
@@ -10412,7 +10421,7 @@ const file_agent_v1_agent_proto_rawDesc = "" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"<\n" +
 	"\fLogsResponse\x12,\n" +
-	"\aentries\x18\x01 \x03(\v2\x12.agent.v1.LogEntryR\aentries\"\xd9\t\n" +
+	"\aentries\x18\x01 \x03(\v2\x12.agent.v1.LogEntryR\aentries\"\xf8\t\n" +
 	"\fBuildRequest\x12\x1f\n" +
 	"\vtemplate_id\x18\x01 \x01(\tR\n" +
 	"templateId\x12\x18\n" +
@@ -10443,7 +10452,9 @@ const file_agent_v1_agent_proto_rawDesc = "" +
 	"\asecrets\x18\x16 \x03(\v2#.agent.v1.BuildRequest.SecretsEntryR\asecrets\x12\x16\n" +
 	"\x06shared\x18\x17 \x01(\bR\x06shared\x12\x10\n" +
 	"\x03sdk\x18\x18 \x01(\bR\x03sdk\x12\x1b\n" +
-	"\tbuild_env\x18\x19 \x01(\tR\bbuildEnv\x12C\n" +
+	"\tbuild_env\x18\x19 \x01(\tR\bbuildEnv\x12\x1d\n" +
+	"\n" +
+	"image_mode\x18\x1a \x01(\tR\timageMode\x12C\n" +
 	"\tmanifests\x18\x1e \x03(\v2%.agent.v1.BuildRequest.ManifestsEntryR\tmanifests\x1a9\n" +
 	"\vRunEnvEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +

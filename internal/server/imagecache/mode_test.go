@@ -1,0 +1,49 @@
+package imagecache_test
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/cloister-dev/cloister/internal/core/types"
+	"github.com/cloister-dev/cloister/internal/server/projects"
+	"github.com/cloister-dev/cloister/internal/server/servertest"
+	"github.com/cloister-dev/cloister/internal/server/templates"
+)
+
+func (l lab) setMode(mode types.ImageMode) {
+	l.t.Helper()
+	_, err := l.Projects.SetDefaults(l.t.Context(), "default", projects.DefaultsChange{ImageMode: new(string(mode))})
+	l.want(err, nil)
+}
+
+func TestEachModeHasItsOwnImage(t *testing.T) {
+	const docker, e2b = types.ImageModeDocker, types.ImageModeE2B
+	for _, order := range [][2]types.ImageMode{{docker, e2b}, {e2b, docker}} {
+		inLab(t, nil, func(l lab) {
+			letters := map[types.ImageMode]string{docker: "d", e2b: "e"}
+			for i, mode := range order {
+				l.setMode(mode)
+				l.pull(python, letters[mode])
+				if got := l.Node.Requests()[i].GetImageMode(); (got == string(docker)) != (mode == docker) {
+					l.t.Errorf("in the mode %s, the node got %q", mode, got)
+				}
+			}
+			for _, mode := range order {
+				l.setMode(mode)
+				l.wantImage(letters[mode], len(order))
+			}
+		})
+	}
+}
+
+func TestDockerModeNeedsACurrentNode(t *testing.T) {
+	inLab(t, nil, func(l lab) {
+		l.setMode(types.ImageModeDocker)
+		l.Node.Level = types.FeatureDockerMode.Level() - 1
+		l.Register(l.t, l.Node)
+		_, _, err := l.Templates.BuildTemplate(l.t.Context(), templates.BuildSpec{Name: "task", Recipe: servertest.RecipeFrom("dir:/task")})
+		if err == nil || !strings.Contains(err.Error(), "image mode docker") {
+			l.t.Errorf("got %v, want the missing feature", err)
+		}
+	})
+}
