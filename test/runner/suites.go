@@ -97,8 +97,8 @@ func linuxParts() []part {
 	return []part{
 		{tier: tierIntegration, paths: hosts("linux/"), weight: oneCPU, timeout: hostTimeout},
 		{
-			tier: tierSlow, paths: []string{"test/hosts/linux"}, tests: []string{"TestDifferencesOfQEMU"}, weight: oneCPU, timeout: 30 * time.Minute,
-			inputs: []string{"docs/reference/linux-differences.md", "internal/engine/qemu", "test/hosts/linux", "test/linuxprobe"},
+			tier: tierSlow, paths: []string{"test/hosts/linux"}, tests: []string{"TestDifferencesOfQEMU", "TestFilesArriveWholeOnQEMU"}, weight: oneCPU, timeout: 30 * time.Minute,
+			inputs: []string{"docs/reference/linux-differences.md", "internal/engine/qemu", "test/hosts/linux", "test/linuxprobe", "test/treeprobe"},
 		},
 	}
 }
