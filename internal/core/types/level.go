@@ -49,6 +49,7 @@ const (
 	FeatureHiddenImageNames
 
 	FeatureDockerMode
+	FeatureResize
 )
 
 // features has the level that introduced each feature, and a clause that describes an older version.
@@ -74,6 +75,7 @@ var features = [...]struct {
 	FeatureStartup:        {4, "cannot run the template's start command at boot"},
 	FeatureSubPaths:       {4, "cannot mount a subpath of a volume"},
 	FeatureLiveMount:      {4, "cannot mount a volume in a running sandbox"},
+	FeatureResize:         {4, "cannot resize or reboot a sandbox"},
 
 	FeatureBuildEnv:         {5, "would give build-only variables to sandboxes"},
 	FeatureUnmount:          {5, "cannot remove a mount"},

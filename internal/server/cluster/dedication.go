@@ -113,8 +113,8 @@ func (f *NodeTable) ownersOf(to types.NodeID, what string) []*nodeEntry {
 	})
 }
 
-// CheckClaims returns ErrDenied if a node's description of a sandbox would get it the secrets, keys or volumes of others.
-func (c *Cluster) CheckClaims(box *types.Sandbox) error {
+// CheckReported returns ErrDenied if a node's description of a sandbox would get it the secrets, keys or volumes of others.
+func (c *Cluster) CheckReported(box *types.Sandbox) error {
 	for _, checkpoint := range []string{box.Checkpoint, box.RecoveryPoint.Checkpoint} {
 		if of, _ := wire.ParsePauseID(checkpoint); checkpoint != "" && of != box.ID {
 			return errdefs.Deniedf("checkpoint %.80q does not belong to sandbox %s", checkpoint, box.ID)

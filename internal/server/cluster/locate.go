@@ -37,7 +37,7 @@ func (c *Cluster) SandboxFromWire(node types.NodeID, w *agentv1.Sandbox) (types.
 func (c *Cluster) IndexResponse(node types.NodeID, w *agentv1.Sandbox) (types.Sandbox, error) {
 	box, err := c.SandboxFromWire(node, w)
 	if err == nil {
-		err = c.CheckClaims(&box)
+		err = c.CheckReported(&box)
 	}
 	if err != nil {
 		return types.Sandbox{}, fmt.Errorf("read the response of node %s: %w", node, err)

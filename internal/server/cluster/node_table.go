@@ -132,7 +132,7 @@ func loadFromWire(w *agentv1.Load, capacity types.Resources) Load {
 		Capacity: capacity, Allocated: wire.ResourcesFromWire(w.GetAllocated()),
 		Sandboxes: int(w.GetSandboxes()), Creating: int(w.GetCreating()), Warm: int(w.GetWarm()),
 		UsedCPU: w.GetUsedCpu(), UsedMemory: w.GetUsedMemory(), UsedDisk: w.GetUsedDisk(),
-		Reserve:      scheduler.Reserve{Open: w.GetReserveOpen(), Barred: w.GetBarredProjects()},
+		Reserve:      scheduler.Reserve{Open: w.GetReserveOpen(), Blocked: w.GetBarredProjects()},
 		DiskPressure: w.GetDiskPressure(), LowDisk: w.GetLowDisk(), Problems: problems, Evacuation: w.GetEvacuation(),
 		Version: w.GetVersion(), MaxSandboxes: int(w.GetMaxSandboxes()), RunQueue: w.GetRunQueue(), Contention: contention,
 	}

@@ -247,7 +247,7 @@ func (ns *Manager) applyChanges(ctx context.Context, node types.NodeID, req *nod
 			return appliedChanges{}, fmt.Errorf("change %d: %w", change.GetSequence(), err)
 		}
 		t.last = max(t.last, change.GetSequence())
-		if ns.cluster.CheckClaims(&box) != nil {
+		if ns.cluster.CheckReported(&box) != nil {
 			foreign.ids = append(foreign.ids, box.ID)
 			continue
 		}

@@ -128,7 +128,7 @@ func (c *Manager) checkDamage(box *types.Sandbox) error {
 
 // resumeInPlace resumes a sandbox on the node that has it now, and updates h.
 func (c *Manager) resumeInPlace(ctx context.Context, h *cluster.Handle, req ConnectRequest) (box types.Sandbox, resumed bool, err error) {
-	permitted, release, err := c.cluster.ClaimForResume(ctx, h)
+	permitted, release, err := c.cluster.LockForResume(ctx, h)
 	if err != nil {
 		return types.Sandbox{}, false, err
 	}

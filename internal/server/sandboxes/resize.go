@@ -69,9 +69,12 @@ func (c *Manager) reboot(ctx context.Context, h cluster.Handle, size types.Resou
 	if err := c.checkDamage(&h.Sandbox); err != nil {
 		return types.Sandbox{}, err
 	}
+	if err := c.cluster.Nodes.RecordOf(h.Sandbox.NodeID).Require(types.FeatureResize); err != nil {
+		return types.Sandbox{}, err
+	}
 	ctx, cancel := context.WithTimeout(ctx, resizeSteps*h.Sandbox.Resources.SaveTimeout(c.cluster.Limits.CreateDeadline))
 	defer cancel()
-	permitted, release, err := c.cluster.ClaimForResume(ctx, &h)
+	permitted, release, err := c.cluster.LockForResume(ctx, &h)
 	if err != nil {
 		return types.Sandbox{}, err
 	}
@@ -90,9 +93,6 @@ func (c *Manager) reboot(ctx context.Context, h cluster.Handle, size types.Resou
 			resp, err = h.Agent.Resize(ctx, &agentv1.ResizeRequest{Id: string(id), Resources: wire.ResourcesToWire(ask.Size), Permitted: permitted})
 			return err
 		})
-		if errors.Is(err, errdefs.ErrUnsupported) {
-			err = fmt.Errorf("%w; a %s needs a node of version 0.4 or later", err, verb)
-		}
 		if err != nil {
 			return types.Sandbox{}, fmt.Errorf("%s sandbox %s: %w", verb, id, err)
 		}

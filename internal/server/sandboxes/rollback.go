@@ -35,7 +35,7 @@ func (c *Manager) Rollback(ctx context.Context, id types.SandboxID, snapshot str
 	}
 	ctx, cancel := context.WithTimeout(ctx, h.Sandbox.Resources.SaveTimeout(c.cluster.Limits.CreateDeadline))
 	defer cancel()
-	permitted, release, err := c.cluster.ClaimForResume(ctx, &h)
+	permitted, release, err := c.cluster.LockForResume(ctx, &h)
 	if err != nil {
 		return types.Sandbox{}, err
 	}

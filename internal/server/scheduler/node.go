@@ -122,13 +122,15 @@ func (n *Node) hasImage(digest string) bool {
 	return ok
 }
 
-// Reserve says whom a node with disk pressure still serves: if it is open, all but the barred projects, which have caused the pressure.
+// Reserve describes which projects may use the reserved disk space of a node under disk pressure.
 type Reserve struct {
-	Open   bool
-	Barred []string
+	// Open is false if no project may use it.
+	Open bool
+	// Blocked lists the projects that caused the pressure, and may not use it.
+	Blocked []string
 }
 
 // Admits reports whether a project may use the reserve.
 func (r Reserve) Admits(p types.Project) bool {
-	return r.Open && !slices.Contains(r.Barred, p.String())
+	return r.Open && !slices.Contains(r.Blocked, p.String())
 }

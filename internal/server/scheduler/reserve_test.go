@@ -8,7 +8,7 @@ import (
 
 func TestReserveIsTheLastChoice(t *testing.T) {
 	short := testNode("a", 0)
-	short.DiskPressure, short.Reserve = "1MiB free", Reserve{Open: true, Barred: []string{"default"}}
+	short.DiskPressure, short.Reserve = "1MiB free", Reserve{Open: true, Blocked: []string{"default"}}
 	for project, want := range map[types.Project]int{"": 0, "neighbor": 1} {
 		r := small()
 		r.Project = project

@@ -11,10 +11,10 @@ import (
 	"github.com/cloister-dev/cloister/internal/lib/retry"
 )
 
-// ClaimForResume prevents a recovery on another node while the sandbox's node resumes it. It holds the sandbox's lock until release
+// LockForResume prevents a recovery on another node while the sandbox's node resumes it. It holds the sandbox's lock until release
 // is called, and deletes its replica record. It waits for a move or a recovery in progress, and updates h to the new node.
 // Errors: ErrUnavailable if a recovery cannot finish now.
-func (c *Cluster) ClaimForResume(ctx context.Context, h *Handle) (permitted bool, release func(), err error) {
+func (c *Cluster) LockForResume(ctx context.Context, h *Handle) (permitted bool, release func(), err error) {
 	for {
 		release, err = c.Locks.Acquire(ctx, h.Sandbox.ID)
 		if err != nil {
