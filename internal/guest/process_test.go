@@ -381,6 +381,7 @@ func TestTimeoutKills(t *testing.T) {
 }
 
 func TestTimeoutSparesChildren(t *testing.T) {
+	t.Parallel()
 	for script, status := range map[string]string{
 		"sleep 1000 & echo $! >$PID; wait":                                                "signal: killed",
 		"while echo log; do sleep 0.01; done & echo $! >$PID":                             "exit status 0",

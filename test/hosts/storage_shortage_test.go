@@ -94,7 +94,7 @@ func TestFullDiskFreezesTheWriter(t *testing.T) {
 }
 
 // TestFullMemoryPausesTheCause lets all sandboxes fit into the budget, so that a starved daemon does not fail the test.
-func TestFullMemoryPausesTheCause(t *testing.T) {
+func TestFullMemoryPausesTheCause(t *testing.T) { //nolint:tparallel // each case takes 1 GiB of memory
 	t.Parallel()
 	t.Run("one burst", func(t *testing.T) { exhaustMemory(t, 245, "dd if=/dev/zero of=/dev/shm/a bs=1M count=570") })
 	t.Run("continued growth", func(t *testing.T) {

@@ -3,6 +3,7 @@ package main
 import (
 	"fmt"
 	"os"
+	"strconv"
 	"strings"
 
 	"golang.org/x/sys/unix"
@@ -23,7 +24,7 @@ func socketProbes() probes {
 			port := must(unix.Getsockname(fd)).(*unix.SockaddrInet6).Port //nolint:errcheck // the socket's family
 			for row := range strings.Lines(procFile(os.Getpid(), "net/udp6")) {
 				if f := strings.Fields(row); f[1] == fmt.Sprintf("%032d:%04X", 0, port) {
-					report(f[2], f[3], f[7], f[9] == fmt.Sprint(fstat(fd).Ino))
+					report(f[2], f[3], f[7], f[9] == strconv.FormatUint(fstat(fd).Ino, 10))
 				}
 			}
 		},

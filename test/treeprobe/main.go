@@ -69,7 +69,7 @@ func (c changer) change(all []string) {
 	name := all[c.IntN(len(all))]
 	switch st := stat(name); {
 	case st.Mode&unix.S_IFMT == unix.S_IFDIR && c.IntN(4) > 0:
-		name = filepath.Join(name, fmt.Sprintf("%x", c.Uint32()))
+		name = filepath.Join(name, strconv.FormatUint(uint64(c.Uint32()), 16))
 		c.create(name)
 	case name == "." || st.Mode&unix.S_IFMT != unix.S_IFDIR && st.Nlink > 1 || st.Mode&unix.S_IFMT == unix.S_IFIFO:
 		return
@@ -161,13 +161,14 @@ func list() {
 	}
 }
 
-func attributes(name string) (text string) {
+func attributes(name string) string {
+	var text strings.Builder
 	buf := make([]byte, 64<<10)
 	names := strings.Fields(strings.ReplaceAll(string(buf[:must(unix.Llistxattr(name, buf))]), "\x00", " "))
 	for _, attribute := range slices.Sorted(slices.Values(names)) {
 		if attribute != "security.selinux" {
-			text += fmt.Sprintf(" %s=%x", attribute, buf[:must(unix.Lgetxattr(name, attribute, buf))])
+			fmt.Fprintf(&text, " %s=%x", attribute, buf[:must(unix.Lgetxattr(name, attribute, buf))])
 		}
 	}
-	return text
+	return text.String()
 }

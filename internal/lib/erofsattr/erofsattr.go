@@ -19,8 +19,10 @@ import (
 const (
 	// InodeSize is the size of an extended inode, in bytes.
 	InodeSize = 64
-	// CountField and ReservedCountField are the offsets of the two fields of an inode that can have Count.
-	CountField, ReservedCountField = 2, 48
+	// CountField is the offset of the inode's field that has Count for Linux.
+	CountField = 2
+	// ReservedCountField is the offset of the field that has Count for gVisor.
+	ReservedCountField = 48
 	// SectorSize is the size of the partition table, and its unit.
 	SectorSize = 512
 	// MaxBytes limits the encoded attributes of one file.
@@ -61,7 +63,7 @@ func Encode(attrs map[string]string) []byte {
 	if len(attrs) == 0 {
 		return nil
 	}
-	b := make([]byte, headerSize)
+	b := slices.Repeat([]byte{0}, headerSize)
 	for _, name := range slices.Sorted(maps.Keys(attrs)) {
 		index, rest := splitName(name)
 		b = binary.LittleEndian.AppendUint16(append(b, byte(len(rest)), byte(index)), uint16(len(attrs[name]))) //nolint:gosec // see Size

@@ -185,44 +185,47 @@ func (r *run) steps(ctx context.Context, first, end int) error {
 		return failedAt(stepBase, err)
 	}
 	r.keys = slices.Concat(make([]string, first), keys)
-	n := len(r.spec.steps)
 	cached, implicit := !r.spec.force, recipe.ImplicitSteps(r.spec.steps[first:end])
 	for i := first; i < end; i++ {
-		s, name := r.spec.steps[i], strconv.Itoa(i+1)
 		r.enterStep(i)
-		if omitted, err := r.omits(ctx, implicit[i-first]); err != nil {
-			return failedAt(name, err)
-		} else if omitted {
-			cached = cached && !s.Force
-			continue
+		cached = cached && !r.spec.steps[i].Force
+		omitted, err := r.omits(ctx, implicit[i-first])
+		if err == nil && !omitted {
+			cached, err = r.applyStep(ctx, i, cached)
 		}
-		after, err := recipe.After(r.guest, s)
 		if err != nil {
-			return failedAt(name, err)
+			return failedAt(strconv.Itoa(i+1), err)
 		}
-		layer := ""
-		cached = cached && !s.Force
-		if cached && changesFiles(s) {
-			if layer, cached, err = r.lookUpStep(ctx, i); err != nil {
-				return failedAt(name, err)
-			}
-		}
-		mark := ""
-		if cached && changesFiles(s) {
-			mark = "CACHED "
-		}
-		r.bd.info(name, fmt.Sprintf("%sbuilding step %d/%d: %s", mark, i+1, n, stepText(s)))
-		if !changesFiles(s) {
-			r.classifyVariables(s, after, name)
-		} else if !cached {
-			if layer, err = r.step(ctx, s, after, i); err != nil {
-				return failedAt(name, err)
-			}
-		}
-		r.addLayer(layer)
-		r.guest = after
 	}
 	return nil
+}
+
+// applyStep takes a step from the cache, if useCache is set and the cache has it, or runs it. It reports whether the next step may use the cache.
+func (r *run) applyStep(ctx context.Context, i int, useCache bool) (cached bool, err error) {
+	s, name := r.spec.steps[i], strconv.Itoa(i+1)
+	after, err := recipe.After(r.guest, s)
+	if err != nil {
+		return false, err
+	}
+	layer, mark := "", ""
+	if cached = useCache; cached && changesFiles(s) {
+		if layer, cached, err = r.lookUpStep(ctx, i); err != nil {
+			return false, err
+		} else if cached {
+			mark = "CACHED "
+		}
+	}
+	r.bd.info(name, fmt.Sprintf("%sbuilding step %d/%d: %s", mark, i+1, len(r.spec.steps), stepText(s)))
+	if !changesFiles(s) {
+		r.classifyVariables(s, after, name)
+	} else if !cached {
+		if layer, err = r.step(ctx, s, after, i); err != nil {
+			return false, err
+		}
+	}
+	r.addLayer(layer)
+	r.guest = after
+	return cached, nil
 }
 
 // changesFiles reports whether a step can change the root file system.
