@@ -2,7 +2,10 @@
 // listings of a host and a sandbox.
 //
 //	treeprobe change DIR SEED [devices]
+//	treeprobe churn DIR SEED
 //	treeprobe list DIR
+//	treeprobe mount DIR OVERLAY-OPTIONS
+//	treeprobe unmount DIR
 package main
 
 import (
@@ -23,14 +26,26 @@ const changes = 150
 
 func main() {
 	check(os.MkdirAll(os.Args[2], 0o700))
+	switch os.Args[1] {
+	case "mount":
+		check(unix.Mount("overlay", os.Args[2], "overlay", 0, os.Args[3]))
+		return
+	case "unmount":
+		check(unix.Unmount(os.Args[2], 0))
+		return
+	}
 	check(os.Chdir(os.Args[2]))
 	if os.Args[1] == "list" {
 		list()
 		return
 	}
 	c := changer{rand.New(rand.NewPCG(must(strconv.ParseUint(os.Args[3], 10, 64)), 0)), len(os.Args) > 4} //nolint:gosec // seeded
-	for range changes {
-		c.change(paths())
+	for i := range changes {
+		if os.Args[1] == "churn" && i%8 != 0 {
+			c.churn()
+		} else {
+			c.change(paths())
+		}
 	}
 }
 
@@ -80,6 +95,39 @@ func (c changer) change(all []string) {
 	}
 	c.decorate(name)
 	c.touch(name)
+}
+
+// churn deletes, replaces or renames one of a few names, so that an overlay's layers hide each other's files and directories.
+func (c changer) churn() {
+	random := func() (name string) {
+		for range 1 + c.IntN(4) {
+			name = filepath.Join(name, string(rune('a'+c.IntN(3))))
+		}
+		return name
+	}
+	name, other := random(), random()
+	for dir := filepath.Dir(name); dir != "."; dir = filepath.Dir(dir) {
+		if info, err := os.Lstat(dir); err != nil || !info.IsDir() {
+			name = dir
+		}
+	}
+	if info, err := os.Lstat(name); err == nil && info.IsDir() && c.IntN(4) > 0 {
+		return
+	}
+	check(os.RemoveAll(name))
+	switch info, err := os.Lstat(other); {
+	case c.IntN(5) == 0:
+	case err == nil && info.Mode().IsRegular():
+		check(os.Rename(other, name))
+		c.touch(filepath.Dir(other))
+	case c.IntN(3) > 0:
+		check(os.Mkdir(name, 0o700))
+		c.touch(name)
+	default:
+		check(os.WriteFile(name, []byte(other), 0o600))
+		c.touch(name)
+	}
+	c.touch(filepath.Dir(name))
 }
 
 func (c changer) create(name string) {

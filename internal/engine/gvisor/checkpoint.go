@@ -19,7 +19,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/engine"
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/bases"
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/mounts"
-	"github.com/cloister-dev/cloister/internal/engine/gvisor/packed"
+	"github.com/cloister-dev/cloister/internal/engine/gvisor/nested"
 	"github.com/cloister-dev/cloister/internal/lib/durable"
 )
 
@@ -44,7 +44,7 @@ type manifest struct {
 	Hostname string          `json:"hostname"`
 	// KVM means that the guest ran on gVisor's KVM platform.
 	KVM bool `json:"kvm,omitempty"`
-	// RecordFormat is the format of the packed directories in a memory checkpoint. The sentry checks it too.
+	// RecordFormat is the format of the disk's objects in a memory checkpoint: packed.Format or nested.Format.
 	RecordFormat int `json:"record_format,omitempty"`
 	// DiskBytes is the size of the guest's writes to its root.
 	DiskBytes int64 `json:"disk_bytes"`
@@ -192,7 +192,7 @@ func parseManifest(raw []byte) (manifest, error) {
 		return manifest{}, errdefs.Unsupportedf("it was saved by engine %.40q: this one is %q", m.Engine, engineName)
 	case m.Format != manifestFormat && (m.Format != formatBases || m.Kind != engine.SaveMemory):
 		return manifest{}, errdefs.Unsupportedf("it has format %d, which this version cannot read", m.Format)
-	case m.RecordFormat > packed.Format && m.Version == moduleVersion():
+	case m.RecordFormat > nested.Format && m.Version == moduleVersion():
 		return manifest{}, errdefs.Unsupportedf("its directories have format %d, which this version cannot read", m.RecordFormat)
 	case m.Arch != runtime.GOARCH:
 		return manifest{}, errdefs.Unsupportedf("it was saved on %.40q: this host is %q", m.Arch, runtime.GOARCH)

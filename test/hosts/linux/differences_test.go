@@ -2,6 +2,7 @@
 package linux_test
 
 import (
+	"context"
 	"fmt"
 	"maps"
 	"os"
@@ -13,6 +14,7 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/cloister-dev/cloister/client"
 	"github.com/cloister-dev/cloister/test/emulator"
 	"github.com/cloister-dev/cloister/test/harness"
 )
@@ -123,8 +125,11 @@ func version(t *testing.T, release string) []int {
 
 type sandbox struct {
 	t      *testing.T
-	daemon *harness.Daemon
-	id     string
+	daemon interface {
+		CLI(ctx context.Context, args ...string) (string, int)
+		Client() *client.Client
+	}
+	id string
 }
 
 func newSandbox(t *testing.T, tree, engine string, flags ...string) *sandbox {

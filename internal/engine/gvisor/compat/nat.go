@@ -13,8 +13,8 @@ import (
 	"gvisor.dev/gvisor/pkg/tcpip/stack"
 )
 
-// translateForwarded adds a source NAT rule for forwarded packets, such as those of containers. The host accepts only the guest's own
-// address, and gVisor lacks MASQUERADE. A NAT table that the guest has changed is left alone.
+// translateForwarded masquerades forwarded packets, such as those of a Docker that adds no rules. The host accepts only the guest's own
+// address. A NAT table that the guest has changed is left alone.
 func translateForwarded(s *stack.Stack) error {
 	const natRules = 5 // in an unmodified table
 	if len(s.IPTables().GetTable(stack.NATID, false).Rules) != natRules {
@@ -27,11 +27,6 @@ func translateForwarded(s *stack.Stack) error {
 	if err := netfilter.SetEntries(nil, s, natTable(device, address), false); err != nil {
 		return fmt.Errorf("translate forwarded packets: %w", err.ToError())
 	}
-	table := s.IPTables().GetTable(stack.NATID, false)
-	for i := range table.Rules { // gVisor parses the rule only with a protocol, but can apply it to all
-		table.Rules[i].Filter.Protocol, table.Rules[i].Filter.CheckProtocol = 0, false
-	}
-	s.IPTables().ReplaceTable(stack.NATID, table, false)
 	return nil
 }
 
@@ -51,22 +46,19 @@ func uplink(s *stack.Stack) (string, tcpip.Address, bool) {
 	return "", tcpip.Address{}, false
 }
 
-// natTable returns the table that iptables would send for: -t nat -A POSTROUTING ! -s ADDRESS -o DEVICE -p tcp -j SNAT --to-source ADDRESS.
+// natTable returns the table that iptables would send for: -t nat -A POSTROUTING ! -s ADDRESS -o DEVICE -j MASQUERADE.
 func natTable(device string, address tcpip.Address) []byte {
 	accept := marshal.Marshal(&linux.XTStandardTarget{
 		Target: linux.XTEntryTarget{TargetSize: linux.SizeOfXTStandardTarget}, Verdict: -linux.NF_ACCEPT - 1,
 	})
-	snat := linux.XTNATTargetV0{Target: linux.XTEntryTarget{TargetSize: linux.SizeOfXTNATTargetV0}}
-	copy(snat.Target.Name[:], netfilter.SNATTargetName)
-	snat.NfRange.RangeSize = 1
-	snat.NfRange.RangeIPV4 = linux.NfNATIPV4Range{Flags: linux.NF_NAT_RANGE_MAP_IPS, MinIP: address.As4(), MaxIP: address.As4()}
+	masquerade := linux.XTNATTargetV0{Target: linux.XTEntryTarget{TargetSize: linux.SizeOfXTNATTargetV0}}
+	copy(masquerade.Target.Name[:], netfilter.MasqueradeTargetName)
+	masquerade.NfRange.RangeSize = 1
 	end := linux.XTErrorTarget{Target: linux.XTEntryTarget{TargetSize: linux.SizeOfXTErrorTarget}}
 	copy(end.Target.Name[:], netfilter.ErrorTargetName)
 	copy(end.Name[:], netfilter.ErrorTargetName)
 
-	forwarded := linux.IPTIP{
-		Src: address.As4(), SrcMask: [4]byte{255, 255, 255, 255}, InverseFlags: linux.IPT_INV_SRCIP, Protocol: uint16(header.TCPProtocolNumber),
-	}
+	forwarded := linux.IPTIP{Src: address.As4(), SrcMask: [4]byte{255, 255, 255, 255}, InverseFlags: linux.IPT_INV_SRCIP}
 	copy(forwarded.OutputInterface[:], device)
 	for i := range len(device) + 1 {
 		forwarded.OutputInterfaceMask[i] = 0xff
@@ -89,7 +81,7 @@ func natTable(device string, address tcpip.Address) []byte {
 		head.ValidHooks |= 1 << hook
 	}
 	head.ValidHooks |= 1 << linux.NF_INET_POST_ROUTING
-	head.HookEntry[linux.NF_INET_POST_ROUTING] = at(forwarded, marshal.Marshal(&snat))
+	head.HookEntry[linux.NF_INET_POST_ROUTING] = at(forwarded, marshal.Marshal(&masquerade))
 	head.Underflow[linux.NF_INET_POST_ROUTING] = at(linux.IPTIP{}, accept)
 	at(linux.IPTIP{}, marshal.Marshal(&end))
 	head.Size = uint32(len(rules)) //nolint:gosec // as above

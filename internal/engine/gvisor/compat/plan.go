@@ -5,8 +5,6 @@ import (
 	"fmt"
 	"net/netip"
 
-	"gvisor.dev/gvisor/pkg/abi/linux"
-	"gvisor.dev/gvisor/pkg/marshal"
 	"gvisor.dev/gvisor/pkg/sentry/kernel/auth"
 	"gvisor.dev/gvisor/pkg/sentry/socket/netfilter"
 	"gvisor.dev/gvisor/pkg/tcpip"
@@ -25,6 +23,8 @@ type plan struct {
 	Links  []planLink  `json:"links"`
 	Routes []planRoute `json:"routes"`
 	Tables [][]byte    `json:"tables"` // in the binary format of iptables
+	// Tables6 are those of ip6tables. Sentries before 0.6 ignore them.
+	Tables6 [][]byte `json:"tables6,omitempty"`
 	// Address is the guest's address at the time of the checkpoint. Only the guest's own network has one.
 	Address netip.Addr `json:"address,omitzero"`
 }
@@ -87,11 +87,7 @@ func planOf(s *stack.Stack, pairs map[uintptr]int) plan {
 			p.Routes = append(p.Routes, planRoute{To: netip.PrefixFrom(to, r.Destination.Prefix()), Via: via, NIC: r.NIC})
 		}
 	}
-	for _, name := range []string{"nat", "filter"} {
-		if table, err := savedTable(s, name); err == nil {
-			p.Tables = append(p.Tables, table)
-		}
-	}
+	p.Tables, p.Tables6 = changedTables(s, false), changedTables(s, true)
 	return p
 }
 
@@ -135,9 +131,11 @@ func (p plan) build(s *stack.Stack, ends vethEnds) error {
 		to := tcpip.AddressWithPrefix{Address: tcpip.AddrFromSlice(r.To.Addr().AsSlice()), PrefixLen: r.To.Bits()}
 		s.AddRoute(tcpip.Route{Destination: to.Subnet(), Gateway: tcpip.AddrFromSlice(r.Via.AsSlice()), NIC: r.NIC})
 	}
-	for _, table := range p.Tables {
-		// gVisor rejects the rule of translateForwarded. That is intended, because the guest's address may have changed.
-		_ = netfilter.SetEntries(auth.NewRootUserNamespace(), s, table, false)
+	for ipv6, tables := range map[bool][][]byte{false: p.Tables, true: p.Tables6} {
+		for _, table := range tables {
+			// gVisor rejects the rule that translateForwarded added before 0.6, which then adds another.
+			_ = netfilter.SetEntries(auth.NewRootUserNamespace(), s, table, ipv6)
+		}
 	}
 	return all
 }
@@ -185,21 +183,4 @@ func failed(what string, err tcpip.Error) error {
 		return nil
 	}
 	return fmt.Errorf("%s: %s", what, err)
-}
-
-// savedTable returns a rule table in the format that iptables writes.
-func savedTable(s *stack.Stack, name string) ([]byte, error) {
-	head := linux.IPTReplace{}
-	copy(head.Name[:], name)
-	entries, info, err := private.RuleTable(s, head.Name)
-	if err != nil {
-		return nil, err
-	}
-	head.ValidHooks, head.NumEntries, head.Size = info.ValidHooks, info.NumEntries, info.Size
-	head.HookEntry, head.Underflow = info.HookEntry, info.Underflow
-	out := marshal.Marshal(&head)
-	for i := range entries.Entrytable {
-		out = append(out, marshal.Marshal(&entries.Entrytable[i])...)
-	}
-	return out, nil
 }

@@ -58,11 +58,13 @@ func correctCalls() {
 	WrapNamed(checkTimerSetting, "timerfd_settime", "timer_settime")
 	completeScheduler()
 	protectInit()
+	WrapNamed(endWithAgent, "exit_group")
 	wrapCalls(defaultCoreFilter, unix.SYS_CLONE, unix.SYS_CLONE3)
 	wrapCalls(rejectWatchpoints, unix.SYS_PTRACE)
 	wrapCalls(trackBind, unix.SYS_BIND)
 	wrapCalls(acceptAnnouncements, unix.SYS_SENDTO)
 	wrapCalls(fragmentable, unix.SYS_SOCKET)
+	wrapCalls(listCorrectly, unix.SYS_GETSOCKOPT)
 	wrapCalls(useLegacyIptables, unix.SYS_EXECVE)
 }
 

@@ -23,9 +23,23 @@ func Install() {
 	compat.WrapNamed(punchHoles, "fallocate")
 }
 
+func isCopiedUp(dentry any) bool {
+	return private.OverlayCopiedUp.In(dentry) && private.OverlayCopiedUp.Of(dentry).Load() != 0
+}
+
+// innermost returns the disk's dentry if a dentry belongs to an overlay whose upper layer is on the disk, and otherwise the dentry itself.
+func innermost(dentry any) any {
+	if isCopiedUp(dentry) {
+		if upper := private.OverlayUpper.Of(dentry).Dentry().Impl(); private.OverlayCopiedUp.In(upper) {
+			return upper
+		}
+	}
+	return dentry
+}
+
 // UpperInode returns the tmpfs inode behind a referenced dentry of an overlay, or nil.
 func UpperInode(dentry any) any {
-	if !private.OverlayCopiedUp.In(dentry) || private.OverlayCopiedUp.Of(dentry).Load() == 0 {
+	if dentry = innermost(dentry); !isCopiedUp(dentry) {
 		return nil
 	}
 	if upper := private.OverlayUpper.Of(dentry).Dentry().Impl(); private.TmpfsInode.In(upper) {

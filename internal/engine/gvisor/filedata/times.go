@@ -111,7 +111,7 @@ func track(t *kernel.Task, file *vfs.FileDescription) {
 		return
 	}
 	opts.MappingIdentity.DecRef(t)
-	dentry := file.Dentry().Impl()
+	dentry := innermost(file.Dentry().Impl())
 	mapsMu, dataMu := private.OverlayMapsMu.Locker(dentry), private.OverlayDataMu.Locker(dentry)
 	mapsMu.Lock()
 	defer mapsMu.Unlock()
@@ -144,7 +144,7 @@ func flushFile(call kernel.SyscallFn) kernel.SyscallFn {
 }
 
 func flushDentry(dentry any) {
-	if !private.OverlayMappable.In(dentry) {
+	if dentry = innermost(dentry); !private.OverlayMappable.In(dentry) {
 		return
 	}
 	mu := private.OverlayMapsMu.Locker(dentry)

@@ -17,6 +17,7 @@ import (
 	"gvisor.dev/gvisor/pkg/sentry/kernel/auth"
 	"gvisor.dev/gvisor/pkg/sentry/vfs"
 
+	"github.com/cloister-dev/cloister/internal/engine/gvisor/nested"
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/packed"
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/private"
 )
@@ -73,6 +74,9 @@ func (d *Disk) Begin(t *kernel.Task, fs *vfs.Filesystem) error {
 	}
 	return nil
 }
+
+// stores reports whether fs is the disk, or an overlay that the guest has mounted on it.
+func (d *Disk) stores(fs *vfs.Filesystem) bool { return fs == d.fs.Load() || nested.IsOverlay(fs) }
 
 // renumberWritten renumbers a tree of the upper layer, which has mount points and the files of a checkpoint.
 func renumberWritten(dentry any) {

@@ -76,7 +76,7 @@ func (d *Disk) afterList(call kernel.SyscallFn) kernel.SyscallFn {
 			return call(t, n, args)
 		}
 		defer dir.DecRef(t)
-		if dir.Mount().Filesystem() != d.fs.Load() {
+		if !d.stores(dir.Mount().Filesystem()) {
 			return call(t, n, args)
 		}
 		if args[2].Int() > maxListing {

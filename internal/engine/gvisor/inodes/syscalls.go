@@ -8,9 +8,11 @@ import (
 	"gvisor.dev/gvisor/pkg/fspath"
 	"gvisor.dev/gvisor/pkg/sentry/arch"
 	"gvisor.dev/gvisor/pkg/sentry/kernel"
+	"gvisor.dev/gvisor/pkg/sentry/kernel/auth"
 	"gvisor.dev/gvisor/pkg/sentry/vfs"
 
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/compat"
+	"github.com/cloister-dev/cloister/internal/engine/gvisor/private"
 )
 
 // target is the file that a system call changes. Without a path, it is dirfd itself.
@@ -52,17 +54,33 @@ func (d *Disk) afterOpen(call kernel.SyscallFn) kernel.SyscallFn {
 // wrap references the target of the named calls while they run.
 func (d *Disk) wrap(targetOf func(arch.SyscallArguments) target, names ...string) {
 	compat.WrapNamed(func(call kernel.SyscallFn) kernel.SyscallFn {
-		return func(t *kernel.Task, n uintptr, args arch.SyscallArguments) (uintptr, *kernel.SyscallControl, error) {
+		return func(t *kernel.Task, n uintptr, args arch.SyscallArguments) (_ uintptr, _ *kernel.SyscallControl, err error) {
 			what := targetOf(args)
 			updateDeleted(t, what.dirfd)
 			if file := d.find(t, what); file.Ok() {
 				defer file.DecRef(t)
 				defer updateLinks(file)
 				defer d.retain(t, file)
+				defer func() {
+					if err == nil && strings.Contains(t.SyscallTable().LookupName(n), "chown") {
+						dropCapability(t, file)
+					}
+				}()
 			}
 			return call(t, n, args)
 		}
 	}, names...)
+}
+
+// dropCapability follows a chown. The overlay skips one that does not change the owner of a lower file, but Linux drops the capability then too.
+func dropCapability(t *kernel.Task, file vfs.VirtualDentry) {
+	if dentry := file.Dentry().Impl(); !private.OverlayCopiedUp.In(dentry) || private.OverlayCopiedUp.Of(dentry).Load() != 0 || isDirectory(dentry) {
+		return
+	}
+	v, root, path := t.Kernel().VFS(), auth.NewRootCredentials(t.Kernel().RootUserNamespace()), &vfs.PathOperation{Root: file, Start: file}
+	if _, err := v.GetXattrAt(t, root, path, &vfs.GetXattrOptions{Name: linux.XATTR_SECURITY_CAPABILITY}); err == nil {
+		_ = v.RemoveXattrAt(t, root, path, linux.XATTR_SECURITY_CAPABILITY) // fails if the disk is full
+	}
 }
 
 // find returns a reference to a target, or the zero value. It stays on the disk, because a lookup in a volume reaches a server.
@@ -81,7 +99,7 @@ func (d *Disk) find(t *kernel.Task, what target) (file vfs.VirtualDentry) {
 		return start
 	}
 	defer start.DecRef(t)
-	if start.Mount().Filesystem() != d.fs.Load() {
+	if !d.stores(start.Mount().Filesystem()) {
 		return file
 	}
 	root := t.FSContext().RootDirectory()

@@ -12,6 +12,7 @@ import (
 	"gvisor.dev/gvisor/pkg/usermem"
 
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/bases"
+	"github.com/cloister-dev/cloister/internal/engine/gvisor/compat"
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/private"
 	"github.com/cloister-dev/cloister/internal/lib/workingset"
 )
@@ -50,7 +51,7 @@ func (r *recording) prctl(call kernel.SyscallFn) kernel.SyscallFn {
 			r.stop(t)
 		}
 		if pid := kernel.ThreadID(args[1].Int()); pid != 0 {
-			r.relays = []*mm.MemoryManager{managerOf(t.Kernel().GlobalInit().Leader()), t.MemoryManager()}
+			r.relays = []*mm.MemoryManager{managerOf(compat.Agent(t.Kernel()).Leader()), t.MemoryManager()}
 			return 0, nil, r.start(managerOf(t.PIDNamespace().TaskWithID(pid)))
 		}
 		return 0, nil, nil

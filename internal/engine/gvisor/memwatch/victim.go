@@ -10,6 +10,8 @@ import (
 	"gvisor.dev/gvisor/pkg/sentry/mm"
 	"gvisor.dev/gvisor/pkg/sentry/socket"
 	"gvisor.dev/gvisor/pkg/sentry/vfs"
+
+	"github.com/cloister-dev/cloister/internal/engine/gvisor/compat"
 )
 
 // Estimates of what the objects of a process cost the sentry, in bytes. A socket counts with a full buffer.
@@ -29,12 +31,12 @@ type victim struct {
 	bytes, objects int64
 }
 
-// largest returns the process with the highest memory use, adjusted by oom_score_adj. It skips the first process, and returns one with an
+// largest returns the process with the highest memory use, adjusted by oom_score_adj. It skips PID 1 and the agent, and returns one with an
 // adjustment of -1000 only if no other is left. With inSentry, the objects that a process has in the sentry count too.
 func largest(k *kernel.Kernel, limit int64, inSentry bool) victim {
 	const exempt, full = -1000, 1000
 	var worst victim
-	ctx, most, seen := k.SupervisorContext(), int64(0), map[*kernel.ThreadGroup]struct{}{k.GlobalInit(): {}}
+	ctx, most, seen := k.SupervisorContext(), int64(0), map[*kernel.ThreadGroup]struct{}{k.GlobalInit(): {}, compat.Agent(k): {}}
 	for _, t := range k.TaskSet().Root.Tasks() {
 		tg := t.ThreadGroup()
 		if _, known := seen[tg]; known || !isAlive(t) {

@@ -104,11 +104,11 @@ func (w *Watch) wakeOnReturn(call kernel.SyscallFn) kernel.SyscallFn {
 	}
 }
 
-// rejectForks fails a fork with EAGAIN when memory is short. It never rejects threads. It exempts the first process too, because the
+// rejectForks fails a fork with EAGAIN when memory is short. It never rejects threads. It exempts PID 1 and the agent too, because the
 // agent would crash.
 func (w *Watch) rejectForks(call kernel.SyscallFn) kernel.SyscallFn {
 	return func(t *kernel.Task, n uintptr, args arch.SyscallArguments) (uintptr, *kernel.SyscallControl, error) {
-		if t.ThreadGroup() != t.Kernel().GlobalInit() && !createsThread(t, n, args) && w.groupShort(forkPart, false) {
+		if !compat.IsEssential(t.Kernel(), t.ThreadGroup()) && !createsThread(t, n, args) && w.groupShort(forkPart, false) {
 			return 0, nil, linuxerr.EAGAIN
 		}
 		return call(t, n, args)

@@ -58,6 +58,9 @@ var (
 	TimekeeperMu    = field[sync.Mutex](timekeeper, "updateMu")
 	TimekeeperState = field[atomicbitops.Int32](timekeeper, "updaterState")
 
+	CgroupMounts   = field[map[string]*kernel.CgroupMount]("pkg/sentry/kernel.Kernel", "cgroupMountsMap")
+	CgroupMountsMu = opaque("pkg/sentry/kernel.Kernel", "cgroupMountsMapMu", "cgroupMountsMutex")
+
 	EpollMu        = field[sync.Mutex]("pkg/sentry/vfs.EpollInstance", "interestMu")
 	EpollInterests = opaque("pkg/sentry/vfs.EpollInstance", "interest", "map[epollInterestKey]*epollInterest")
 	EpollFile      = field[*vfs.FileDescription]("pkg/sentry/vfs.epollInterest", "key.file")

@@ -33,6 +33,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/mapped"
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/memwatch"
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/mounts"
+	"github.com/cloister-dev/cloister/internal/engine/gvisor/nested"
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/packed"
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/private"
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/pty"
@@ -123,6 +124,7 @@ func (b *booter) prepareGuest(l *runscboot.Loader, spec *specs.Spec, restore *ma
 	b.watch.Disk.Booting = kernelOf(l).GlobalInit() == nil
 	compat.Restored(kernelOf(l))
 	imageattr.Begin(kernelOf(l))
+	nested.Begin(kernelOf(l))
 	compat.ReplaceFilesystems(kernelOf(l), compat.Procfs(), pty.Devpts())
 	tuning.CalibrateSoon(kernelOf(l).Timekeeper())
 	controlServer(l).Register(b.first)

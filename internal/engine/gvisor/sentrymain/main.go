@@ -23,6 +23,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/mapped"
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/memwatch"
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/mounts"
+	"github.com/cloister-dev/cloister/internal/engine/gvisor/nested"
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/packed"
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/platformfilter"
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/pty"
@@ -78,7 +79,8 @@ func runSentry() (unix.WaitStatus, error) {
 	filedata.Install()
 	rlimit.Install() // after mapped.Install, which must not see a rejected mprotect
 	mounts.Install()
-	compat.InstallFiles()   // after mounts.Install, which replaces open
+	compat.InstallFiles() // after mounts.Install, which replaces open
+	nested.Install()
 	b.watch.GuardMetadata() // likewise
 	b.watch.Disk.Install()
 	b.directories = dircache.Install(memwatch.IsDisk)

@@ -12,6 +12,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/imageattr"
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/mapped"
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/mounts"
+	"github.com/cloister-dev/cloister/internal/engine/gvisor/nested"
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/packed"
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/private"
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/sentryproto"
@@ -48,7 +49,9 @@ func (m *containerManager) Checkpoint(opts *controlapi.SaveOpts, _ *struct{}) er
 	return m.disk.Packed(func() error {
 		return mounts.WithSavableWatches(func() error {
 			return compat.WithSavableWrites(m.kernel, func() error {
-				return imageattr.Suspended(m.kernel, func() error { return m.gvisor.Checkpoint(opts, nil) })
+				return imageattr.Suspended(m.kernel, func() error {
+					return nested.Suspended(m.kernel, func() error { return m.gvisor.Checkpoint(opts, nil) })
+				})
 			})
 		})
 	})
@@ -72,6 +75,6 @@ func (m *containerManager) SetExactTimes(exact *bool, _ *struct{}) error {
 
 // Records serves sentryproto.CallRecords.
 func (m *containerManager) Records(_ *struct{}, out *sentryproto.Records) error {
-	*out = sentryproto.Records{Format: packed.Format, HeapBytes: m.disk.HeapBytes()}
+	*out = sentryproto.Records{Format: nested.FormatOf(m.kernel), HeapBytes: m.disk.HeapBytes()}
 	return nil
 }

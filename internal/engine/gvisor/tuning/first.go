@@ -1,21 +1,23 @@
 package tuning
 
 import (
-	"sync"
+	"sync/atomic"
 	"time"
 
 	"gvisor.dev/gvisor/pkg/abi/linux"
 	"gvisor.dev/gvisor/pkg/sentry/arch"
 	"gvisor.dev/gvisor/pkg/sentry/kernel"
+
+	"github.com/cloister-dev/cloister/internal/engine/gvisor/compat"
 )
 
 // CallAwaitListen names FirstProcess.AwaitListen on a sentry's control socket.
 const CallAwaitListen = "FirstProcess.AwaitListen"
 
-// FirstProcess reports the state of a guest's PID 1, the agent, to the node. It is safe for concurrent use.
+// FirstProcess reports the state of a guest's agent to the node. It is safe for concurrent use.
 type FirstProcess struct {
-	once    sync.Once
-	listens chan struct{} // closed once the process listens
+	listening atomic.Bool
+	listens   chan struct{} // closed once the process listens
 }
 
 // AwaitListen returns when the process listens on a socket, or after the timeout.
@@ -30,14 +32,19 @@ func (p *FirstProcess) AwaitListen(most *time.Duration, _ *struct{}) error {
 func (p *FirstProcess) noteListen(call kernel.SyscallFn) kernel.SyscallFn {
 	return func(t *kernel.Task, n uintptr, args arch.SyscallArguments) (uintptr, *kernel.SyscallControl, error) {
 		result, control, err := call(t, n, args)
-		if err == nil && isFirst(t) {
-			p.once.Do(func() { close(p.listens) })
+		if err == nil && !p.listening.Load() && isAgent(t) {
+			if !p.listening.Swap(true) {
+				close(p.listens)
+			}
 		}
 		return result, control, err
 	}
 }
 
-func isFirst(t *kernel.Task) bool { return t.ThreadGroup() == t.Kernel().GlobalInit() }
+// isAgent excludes systemd, which renames its process before it listens.
+func isAgent(t *kernel.Task) bool {
+	return compat.IsEssential(t.Kernel(), t.ThreadGroup()) && t.ThreadGroup().Leader().Name() != "systemd"
+}
 
 // While a Go process is busy, its sysmon thread wakes every 20 microseconds. A system call takes longer than that in gVisor, so the thread
 // would use a whole CPU. Shorter sleeps come from threads that have work to do.
@@ -46,13 +53,10 @@ const (
 	slack             = 2 * time.Millisecond
 )
 
-// agentName is the name of the agent's binary, which also runs the code interpreter.
-const agentName = "cloister-guest"
-
 // slacken extends short sleeps of the agent and the code interpreter, like timer slack on Linux. Other processes are not affected.
 func slacken(call kernel.SyscallFn) kernel.SyscallFn {
 	return func(t *kernel.Task, n uintptr, args arch.SyscallArguments) (uintptr, *kernel.SyscallControl, error) {
-		if !isFirst(t) && t.Name() != agentName {
+		if t.ThreadGroup() != t.Kernel().GlobalInit() && t.Name() != compat.AgentName {
 			return call(t, n, args)
 		}
 		var asked linux.Timespec
