@@ -25,7 +25,7 @@ func (s *Server) regenerate(ctx context.Context, sandboxID string) error {
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
-	if strings.Contains(removed, "machine-id") {
+	if strings.Contains(removed, "machine-id") && !s.cfg.Systemd { // systemd has generated one, under which its journal is stored
 		sum := sha256.Sum256([]byte("machine-id " + sandboxID))
 		err = s.writeFile("etc/machine-id", hex.EncodeToString(sum[:16])+"\n")
 	}

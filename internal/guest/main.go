@@ -37,8 +37,12 @@ func Main() int {
 	verbose := flags.Bool("log", false, "also write the log to standard error")
 	machine := flags.Bool("machine", false, "read the VM's identity from SMBIOS, for a VM that runs its own operating system")
 	_ = flags.Parse(os.Args[1:]) // exits on error
+	besideSystemd, err := takeRole()
+	if err != nil {
+		fmt.Fprintf(os.Stderr, "%s: start systemd: %v\n", agentName, err)
+	}
 	TuneRuntime()
-	cfg := Config{Addr: *addr, Env: os.Environ(), Init: os.Getpid() == 1}
+	cfg := Config{Addr: *addr, Env: os.Environ(), Init: os.Getpid() == 1 || besideSystemd, Systemd: besideSystemd}
 	if *verbose {
 		cfg.Log = slog.NewTextHandler(os.Stderr, nil)
 	}
@@ -75,6 +79,8 @@ func findTool(args []string) func(context.Context) error {
 	switch args[0] {
 	case interpreter.Command:
 		return func(ctx context.Context) error { return interpreter.Run(ctx, DefaultPort, args[1:]) }
+	case noDockerCommand:
+		return refuseDocker
 	case mcpgateway.Command:
 		return func(ctx context.Context) error { return mcpgateway.Run(ctx, args[1:]) }
 	}

@@ -48,8 +48,10 @@ type Config struct {
 	Root string
 	// DefaultUser is the account for requests without a user. Empty means "user". /init may replace it.
 	DefaultUser string
-	// Init means that the agent is the guest's PID 1. It then reaps orphans and sets the hostname and the clock.
+	// Init means that the agent owns the guest. It then reaps orphans and sets the hostname and the clock.
 	Init bool
+	// Systemd means that systemd is PID 1, and not the agent.
+	Systemd bool
 	// Identity is the identity of a VM, which does not get it through /init. It is empty for a sandbox.
 	Identity vmidentity.Identity
 	// Log, if not nil, also receives the agent's log.

@@ -1,15 +1,24 @@
 package image
 
+import "slices"
+
 const (
 	dockerFile = "/etc/docker/daemon.json"
-	// dockerConfig disables Docker's iptables rules, which gVisor does not support: the userland proxy publishes ports, and the sandbox's
-	// kernel forwards outbound traffic. It also disables the default image store of Docker 29, which needs an overlay on the root.
-	dockerConfig = `{"iptables": false, "ip6tables": false, "features": {"containerd-snapshotter": false}}` + "\n"
-	// releasedDockerConfig is in the images of version 0.2.
-	releasedDockerConfig = `{"iptables": false, "ip6tables": false}` + "\n"
+	// dockerConfig selects Docker's defaults. The file exists for the scripts that edit it.
+	dockerConfig = "{}\n"
+	// vfsDockerConfig is for an image with layers of the driver vfs, which the default image store of Docker 29 would not show.
+	vfsDockerConfig = `{"features": {"containerd-snapshotter": false}}` + "\n"
 )
 
-// docker configures Docker to start in a sandbox without further setup. A user's own configuration is left unchanged.
+// releasedDockerConfigs returns the files of versions 0.2 to 0.5. They disable the rules that isolate Docker's networks.
+func releasedDockerConfigs() []string {
+	return []string{
+		`{"iptables": false, "ip6tables": false}` + "\n",
+		`{"iptables": false, "ip6tables": false, "features": {"containerd-snapshotter": false}}` + "\n",
+	}
+}
+
+// docker writes Docker's configuration. A user's own is left unchanged.
 func (f finalizer) docker() error {
 	if f.exists(dockerFile) {
 		return f.updateDocker()
@@ -19,8 +28,12 @@ func (f finalizer) docker() error {
 
 // updateDocker replaces the configuration that an earlier version wrote.
 func (f finalizer) updateDocker() error {
-	if text, _ := f.ReadFile(dockerFile, maxTextFile); string(text) != releasedDockerConfig { // an unreadable file is not ours
+	if text, _ := f.ReadFile(dockerFile, maxTextFile); !slices.Contains(releasedDockerConfigs(), string(text)) { // an unreadable file is not ours
 		return nil
 	}
-	return f.WriteFile(dockerFile, []byte(dockerConfig), f.attr(0o644))
+	config := dockerConfig
+	if len(f.Glob("/var/lib/docker/vfs/dir/*")) > 0 {
+		config = vfsDockerConfig
+	}
+	return f.WriteFile(dockerFile, []byte(config), f.attr(0o644))
 }

@@ -2,6 +2,7 @@ package e2e_test
 
 import (
 	"encoding/json"
+	"os"
 	"os/exec"
 	"path/filepath"
 	"slices"
@@ -61,6 +62,43 @@ func TestBuiltinTemplates(t *testing.T) {
 		other := harness.Start(t)
 		mustCLI(t, other, "bundle", "import", file, "--signed-by", made.Signer)
 		connectMCP(t, other).ok("run_code", args{"code": "import matplotlib.pyplot as plt; plt.plot([1, 2]);"}, "image/png")
+	})
+}
+
+// TestBuiltinMachines uses Docker and systemd in their built-in templates.
+func TestBuiltinMachines(t *testing.T) {
+	d := harness.Start(t, currentDebian, "--pool-min", "0", "--pool-max", "0")
+	start := func(t *testing.T, template string) string {
+		t.Helper()
+		if out := mustCLI(t, d, "template", "install", template); !strings.Contains(out, "process checkpoint") {
+			t.Errorf("no processes were saved: %s", out)
+		}
+		return mustCLI(t, d, "sandbox", "create", "--timeout", "1h", "-t", template)
+	}
+	want := func(t *testing.T, id, script, output string) {
+		t.Helper()
+		if got := mustCLI(t, d, "sandbox", "exec", id, script); got != output {
+			t.Errorf("%s: got %q, want %q", script, got, output)
+		}
+	}
+	t.Run("docker", func(t *testing.T) {
+		script, err := os.ReadFile(filepath.Join("builtin", "docker.sh"))
+		if err != nil {
+			t.Fatal(err)
+		}
+		id := start(t, "docker")
+		mustCLI(t, d, "sandbox", "cp", "/etc/ssl/certs/ca-certificates.crt", id+":/tmp/host-cas.pem") // to reach npm and PyPI wherever the host does
+		mustCLI(t, d, "sandbox", "exec", id, "--", "bash", "-c", string(script))
+		want(t, mustCLI(t, d, "sandbox", "fork", id), "docker exec app-client-1 wget -qO- web/page", "built")
+	})
+	t.Run("systemd", func(t *testing.T) {
+		const query = "cd /; sudo -u postgres psql -tAc 'select 42'"
+		id := start(t, "systemd")
+		want(t, id, "systemctl is-system-running", "running")
+		want(t, id, "sudo apt-get install -qq postgresql >/dev/null && sudo systemctl start postgresql && "+query, "42")
+		mustCLI(t, d, "sandbox", "pause", id)
+		mustCLI(t, d, "sandbox", "resume", id)
+		want(t, mustCLI(t, d, "sandbox", "fork", id), query+" && sudo systemctl restart 'postgresql@*-main' && "+query, "42\n42")
 	})
 }
 

@@ -1,9 +1,9 @@
 package hosts_test
 
 import (
+	"context"
 	"fmt"
 	"os/exec"
-	"path/filepath"
 	"strings"
 	"testing"
 
@@ -21,24 +21,39 @@ func dockerPackages() []string {
 }
 
 // dockerTree returns a root file system with Docker's packages, and with /small.tar to import as an image.
-func dockerTree(t *testing.T) string {
-	t.Helper()
-	tree, debs := harness.TinyTree(t), t.TempDir()
-	small := filepath.Join(debs, "small.tar")
-	for _, command := range [][]string{
-		append([]string{"apt-get", "-qq", "-o", "APT::Sandbox::User=root", "download"}, dockerPackages()...),
-		{"tar", "-C", tree, "-cf", small, "."},
-		{"sh", "-c", "for d in *.deb; do dpkg-deb --fsys-tarfile $d | tar -x --keep-directory-symlink -C " + tree + "; done"},
-		{"mv", small, tree},
-		{"ln", "-sf", "xtables-nft-multi", filepath.Join(tree, "usr/sbin/iptables")}, // the default on Debian and Ubuntu
-	} {
-		cmd := exec.CommandContext(t.Context(), command[0], command[1:]...)
-		cmd.Dir = debs
-		if out, err := cmd.CombinedOutput(); err != nil {
-			t.Fatalf("%s: %v: %s", strings.Join(command, " "), err, out)
-		}
-	}
+func dockerTree(tb testing.TB) string {
+	tb.Helper()
+	tree := harness.TinyTree(tb, "grep", "mount", "setsid")
+	const script = `tar -C "$0" -cf small.tar .; mv small.tar "$0"; mkdir -p "$0/usr/sbin"
+		for name in iptables ip6tables; do ln -s xtables-nft-multi "$0/usr/sbin/$name"; done` // the default on Debian and Ubuntu
+	addPackages(tb, tree, script, strings.Join(dockerPackages(), " "))
 	return tree
+}
+
+// addPackages runs a script with the tree as $0, and then extracts Debian packages into the tree. The shell expands their list.
+func addPackages(tb testing.TB, tree, script, packages string) {
+	tb.Helper()
+	cmd := exec.CommandContext(tb.Context(), "sh", "-ec", script+"\napt-get -qq -o APT::Sandbox::User=root download "+packages+`
+		for d in *.deb; do dpkg-deb --fsys-tarfile $d | tar -x --keep-directory-symlink -C "$0"; done`, tree)
+	cmd.Dir = tb.TempDir()
+	if out, err := cmd.CombinedOutput(); err != nil {
+		tb.Fatalf("add %s: %v: %s", packages, err, out)
+	}
+}
+
+// cliHost is a daemon or a machine of a cluster.
+type cliHost interface {
+	CLI(ctx context.Context, args ...string) (string, int)
+}
+
+// asRoot runs a script in a sandbox, and returns its output.
+func asRoot(tb testing.TB, d cliHost, id, script string) string {
+	tb.Helper()
+	out, code := d.CLI(tb.Context(), "sandbox", "exec", "--user", "root", id, "--", "bash", "-c", "export PATH=/usr/sbin:/usr/bin:/sbin:/bin\n"+script)
+	if code != 0 {
+		tb.Fatalf("%.200s: exit code %d: %s", script, code, out)
+	}
+	return out
 }
 
 const startDocker = `
@@ -64,7 +79,8 @@ until bash -c "$(ask 127.0.0.1/8080)" 2>/dev/null; do sleep 0.2; done
 docker run --rm --network net small bash -c "$(ask web/80)" 2>&1
 `
 
-// TestDocker builds an image and runs containers that open a port and find each other by name, before and after a pause.
+// TestDocker builds an image and runs containers that open a port and find each other by name, before and after a pause. It mounts cgroup v1,
+// as existing start commands do.
 func TestDocker(t *testing.T) {
 	t.Parallel()
 	harness.NeedRoot(t)
@@ -72,12 +88,7 @@ func TestDocker(t *testing.T) {
 	s := create(t, d)
 	root := func(script string) string {
 		t.Helper()
-		script = "export PATH=/usr/sbin:/usr/bin:/sbin:/bin\n" + script
-		out, code := d.CLI(t.Context(), "sandbox", "exec", "--user", "root", s.ID, "--", "bash", "-c", script)
-		if code != 0 {
-			t.Fatalf("exit code %d: %s", code, out)
-		}
-		return out
+		return asRoot(t, d, s.ID, script)
 	}
 	root(startDocker)
 	for _, when := range []string{"before", "after"} {

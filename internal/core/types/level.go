@@ -50,6 +50,7 @@ const (
 
 	FeatureDockerMode
 	FeatureResize
+	FeatureSystemd
 )
 
 // features has the level that introduced each feature, and a clause that describes an older version.
@@ -85,6 +86,7 @@ var features = [...]struct {
 	FeatureHiddenImageNames: {5, "cannot fetch an image whose name in the bucket hides its digest"},
 
 	FeatureDockerMode: {6, "cannot build in the image mode docker"},
+	FeatureSystemd:    {6, "cannot run systemd"},
 }
 
 // Level returns the level that introduced the feature.

@@ -7,17 +7,25 @@ const ServicesVariable = "CLOISTER_SERVICES"
 // the sandbox boots from its files.
 const StartOnBootVariable = "CLOISTER_START_ON_BOOT"
 
-// The values of ServicesVariable. ServicesAuto starts services unless the template has a start command.
+// InitVariable is the variable of the guest agent that makes it hand PID 1 to systemd.
+const InitVariable = "CLOISTER_INIT"
+
+// The values of ServicesVariable. ServicesAuto starts services unless the template has a start command. ServicesSystemd leaves them to
+// systemd as PID 1.
 const (
-	ServicesAuto = "auto"
-	ServicesOn   = "on"
-	ServicesOff  = "off"
+	ServicesAuto    = "auto"
+	ServicesOn      = "on"
+	ServicesOff     = "off"
+	ServicesSystemd = "systemd"
 )
 
 // HasServices reports whether the finished template with these variables runs its services.
 func HasServices(env map[string]string) bool {
-	return env[ServicesVariable] == ServicesAuto || env[ServicesVariable] == ServicesOn
+	return env[ServicesVariable] == ServicesAuto || env[ServicesVariable] == ServicesOn || UsesSystemd(env)
 }
+
+// UsesSystemd reports whether a template with these variables selects systemd. Only gVisor runs it.
+func UsesSystemd(env map[string]string) bool { return env[ServicesVariable] == ServicesSystemd }
 
 // UseSystemPath starts the scripts that Cloister itself runs as root. Every user can write to /usr/local, which most images search first.
 const UseSystemPath = `export PATH="/usr/sbin:/usr/bin:/sbin:/bin:$PATH"; `

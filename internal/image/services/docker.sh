@@ -1,5 +1,5 @@
 # Starts Docker and waits for it. Its init script sets limits that a sandbox cannot raise, and returns before the daemon is ready.
-if ! grep -q ' /sys/fs/cgroup' /proc/mounts; then
+if ! grep -q ' /sys/fs/cgroup' /proc/mounts && ! mount -t cgroup2 none /sys/fs/cgroup; then
 	mount -t tmpfs none /sys/fs/cgroup
 	tail -n +2 /proc/cgroups | while read -r name _; do
 		mkdir "/sys/fs/cgroup/$name" && mount -t cgroup -o "$name" none "/sys/fs/cgroup/$name"

@@ -1,4 +1,4 @@
-// Package services finds the services that are enabled in an image, and derives shell commands that start them without systemd.
+// Package services finds the services that are enabled in an image, and derives shell commands that start them, or that wait for systemd to.
 //
 // The image is untrusted: the package only reads it, and the commands run in a sandbox. It has no state.
 package services
@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/image/recipe"
 	"github.com/cloister-dev/cloister/internal/image/tree"
 )
@@ -20,8 +21,31 @@ const (
 	maxUnitSize = 64 << 10
 )
 
-//go:embed docker.sh
-var startDocker string
+var (
+	//go:embed docker.sh
+	startDocker string
+	//go:embed systemd-setup.sh
+	setUpSystemd string
+	//go:embed systemd-wait.sh
+	awaitSystemd string
+)
+
+// SetUpSystemd returns the script that installs systemd in an image if necessary, and adapts it to a sandbox.
+func SetUpSystemd() string { return recipe.UseSystemPath + setUpSystemd }
+
+// For returns the services that a sandbox of an engine starts. env has the variables of its template.
+func For(t *tree.Tree, engine types.Engine, env map[string]string) []Service {
+	if recipe.UsesSystemd(env) && engine.UsesSentry() {
+		return []Service{{Name: "systemd", Command: recipe.UseSystemPath + awaitSystemd}}
+	}
+	all := Find(t)
+	for i := range all {
+		if all[i].Name == "docker" && all[i].Command != "" && engine == types.EngineContainer {
+			all[i].Command = "/usr/local/bin/cloister-guest no-docker &"
+		}
+	}
+	return all
+}
 
 // Service is an enabled service.
 type Service struct {

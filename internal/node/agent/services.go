@@ -17,17 +17,22 @@ func (gs *guests) servicesOf(ctx context.Context, r *journal.Record) (commands [
 		return nil, nil
 	}
 	err = gs.images.Inspect(ctx, r.ImageDigest, func(t *tree.Tree) error {
-		for _, s := range services.Find(t) {
+		for _, s := range services.For(t, r.Engine, r.Guest.Env) {
 			if s.Command != "" {
 				commands = append(commands, s.Logged())
 			}
 		}
 		return nil
 	})
-	if len(commands) > 0 {
+	if len(commands) > 0 && !runsSystemd(r) { // which has an empty /run
 		commands = append([]string{services.RemovePIDFiles}, commands...)
 	}
 	return commands, err
+}
+
+// runsSystemd reports whether systemd is a sandbox's PID 1.
+func runsSystemd(r *journal.Record) bool {
+	return r.Engine.UsesSentry() && recipe.UsesSystemd(r.Guest.Env)
 }
 
 // hasBooted reports whether a sandbox that is being set up has started without saved memory.

@@ -13,6 +13,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/engine"
+	"github.com/cloister-dev/cloister/internal/image/recipe"
 	"github.com/cloister-dev/cloister/internal/lib/fair"
 	"github.com/cloister-dev/cloister/internal/lib/retry"
 	"github.com/cloister-dev/cloister/internal/node/journal"
@@ -169,6 +170,9 @@ func (gs *guests) launch(ctx context.Context, in *instance, spec engine.Spec) er
 	spec.Args, spec.Env = gs.cfg.GuestArgs, []string{"PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin", "HOME=/root"}
 	if r.Engine.UsesSentry() {
 		spec.Env = append(spec.Env, mallocTunables)
+	}
+	if runsSystemd(&r) {
+		spec.Env = append(spec.Env, recipe.InitVariable+"=systemd")
 	}
 	spec.Limits, spec.Engine, spec.Owner, spec.Listens = r.Resources, r.Engine, r.Project.String(), true
 	spec.LargeIDs = gs.largeIDs(ctx, &r)

@@ -62,7 +62,12 @@ func (r *run) finalize(ctx context.Context) (buildResult, error) {
 		Start: r.spec.start, Ready: r.spec.ready, Guest: new(r.startGuest()),
 	})
 	if m, ok := r.reuse(key); ok {
-		r.bd.info(stepFinalize, "CACHED start command: "+wire.Clip(r.spec.start, 500))
+		for _, s := range r.services {
+			r.bd.info(stepFinalize, "CACHED service "+strings.ToValidUTF8(s.Name, "?")+" was started")
+		}
+		if r.spec.hasCommands() {
+			r.bd.info(stepFinalize, "CACHED start command: "+wire.Clip(r.spec.start, 500))
+		}
 		out.checkpoint = m
 		return out, nil
 	}
@@ -75,7 +80,9 @@ func (r *run) finalize(ctx context.Context) (buildResult, error) {
 		return buildResult{}, err
 	}
 	r.files.forgetResults(r.host.HasCheckpoint)
-	r.files.putResult(key, m.GetId())
+	if r.started == len(r.services) { // a service that failed gets another try
+		r.files.putResult(key, m.GetId())
+	}
 	out.checkpoint = m
 	return out, nil
 }
@@ -98,7 +105,7 @@ func (r *run) reuse(key string) (*agentv1.Checkpoint, bool) {
 		}
 	}
 	id, ok := r.files.result(key)
-	if !ok || r.spec.force || len(r.services) > 0 { // a service that failed gets another try, and the log shows the outcome
+	if !ok || r.spec.force {
 		return nil, false
 	}
 	m, err := r.host.LinkCheckpoint(r.bd.id, id)
@@ -141,8 +148,8 @@ func (r *run) startGuest() types.GuestSettings { return *cmp.Or(r.spec.startGues
 
 // startUp starts the services, runs the start command and waits until the template is ready. It then detaches from the command, which keeps running.
 func (r *run) startUp(ctx context.Context) error {
-	if started := r.startServices(ctx); !r.spec.hasCommands() {
-		if started == 0 {
+	if r.started = r.startServices(ctx); !r.spec.hasCommands() {
+		if r.started == 0 {
 			return errdefs.Invalidf("none of them has started")
 		}
 		return nil

@@ -95,6 +95,9 @@ func (b *Builder) produce(ctx context.Context, bd *build, o *buildSpec) (buildRe
 	if err := r.runStages(ctx); err != nil {
 		return buildResult{}, err
 	}
+	if err := r.setUpSystemd(ctx); err != nil {
+		return buildResult{}, failedAt(stepFinalize, err)
+	}
 	out, err := r.finalize(ctx)
 	if o.plain() && out.checkpoint == nil {
 		out.origin, out.originTools = base.Resolved, len(r.layers) > 0
@@ -160,6 +163,7 @@ type run struct {
 	keys     []string               // of the current stage's results, by step index
 	stages   map[string]stageResult // the finished stages, by name
 	services []services.Service     // to start
+	started  int                    // how many of them run
 	// imageEnv has the variables of a base image that was not pushed from a template.
 	imageEnv  map[string]string
 	buildOnly buildOnly
@@ -290,6 +294,9 @@ func (r *run) openSandbox(ctx context.Context, layers []string, engine types.Eng
 		guest.WorkDir = cmp.Or(guest.WorkDir, "~") // unlike OwnHome, the agent of an older base template supports this
 	}
 	r.dropImageAccount(guest.Env)
+	if !r.final { // steps run without systemd
+		delete(guest.Env, recipe.ServicesVariable)
+	}
 	r.sandbox, err = r.host.Open(ctx, SandboxSpec{
 		Build: r.bd.id, Template: r.bd.template, Image: im.Digest, Size: r.spec.size, Guest: guest, Engine: engine, Egress: r.spec.egress,
 		Project: types.Project(r.spec.cache),

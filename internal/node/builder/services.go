@@ -25,16 +25,16 @@ func (r *run) findServices(ctx context.Context, digest string) error {
 	switch {
 	case mode == "" && (!r.spec.tools || r.asDocker()): // such a build uses the image as it is
 		return nil
-	case mode == recipe.ServicesOn:
+	case mode == recipe.ServicesOn, mode == recipe.ServicesSystemd:
 	case mode == recipe.ServicesOff:
 		disabled = recipe.ServicesVariable + " is off"
 	case mode != "" && mode != recipe.ServicesAuto:
-		return errdefs.Invalidf("%s=%.40q: expected auto, on or off", recipe.ServicesVariable, mode)
+		return errdefs.Invalidf("%s=%.40q: expected auto, on, off or systemd", recipe.ServicesVariable, mode)
 	case r.spec.start != "":
 		disabled = "the template has a start command; set " + recipe.ServicesVariable + "=on to start services before it"
 	}
 	return r.images.Inspect(ctx, digest, func(t *tree.Tree) error {
-		for _, s := range services.Find(t) {
+		for _, s := range services.For(t, r.spec.engine, r.guest.Env) {
 			if why := cmp.Or(s.Skipped, disabled); why != "" {
 				r.bd.info(stepFinalize, wire.Clip(strings.ToValidUTF8(fmt.Sprintf("service %s was not started: %s", s.Name, why), "?"), 500))
 			} else {

@@ -48,7 +48,7 @@ func (r *run) installTools(ctx context.Context, lacks *image.MissingTools) error
 		return nil
 	}
 	r.bd.info(stepBase, "installing "+names+", which the image lacks")
-	layer, err = r.install(ctx, lacks.Install)
+	layer, err = r.install(ctx, stepBase, lacks.Install)
 	if err == nil {
 		r.addLayer(layer)
 		return errors.Join(r.images.PutStep(keys[0], layer), shared.put(layer))
@@ -62,9 +62,11 @@ func (r *run) installTools(ctx context.Context, lacks *image.MissingTools) error
 }
 
 // install runs a command as root in the build's sandbox and returns the resulting layer.
-func (r *run) install(ctx context.Context, install string) (layer string, err error) {
-	if err := r.openSandbox(ctx, nil, r.spec.stepEngine()); err != nil {
-		return "", err
+func (r *run) install(ctx context.Context, step, install string) (layer string, err error) {
+	if r.sandbox == nil {
+		if err := r.openSandbox(ctx, r.layers, r.spec.stepEngine()); err != nil {
+			return "", err
+		}
 	}
 	ctx, done := r.sandbox.Within(ctx)
 	defer done()
@@ -81,7 +83,7 @@ func (r *run) install(ctx context.Context, install string) (layer string, err er
 		return "", err
 	}
 	if status != statusOK {
-		r.bd.infoLines(stepBase, output)
+		r.bd.infoLines(step, output)
 		return "", errdefs.Unavailablef("the package manager failed: %s", status)
 	}
 	r.agent.shell = nil // the image may have gained bash

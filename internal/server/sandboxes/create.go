@@ -234,6 +234,9 @@ func withFeatures(needs *types.Compatibility, msg *agentv1.CreateRequest) *types
 	if msg.GetGuest().GetStartup() != nil {
 		needs = needs.Needing(types.FeatureStartup)
 	}
+	if recipe.UsesSystemd(msg.GetGuest().GetEnv()) {
+		needs = needs.Needing(types.FeatureSystemd)
+	}
 	return needs
 }
 

@@ -46,7 +46,13 @@ func (bd *builder) candidates(msg *agentv1.BuildRequest, evenIfFull bool) ([]sch
 	if msg.GetImageMode() != "" {
 		ask.MadeOn = ask.MadeOn.Needing(types.FeatureDockerMode)
 	}
+	if recipe.UsesSystemd(msg.GetBaseGuest().GetEnv()) {
+		ask.MadeOn = ask.MadeOn.Needing(types.FeatureSystemd)
+	}
 	for _, s := range msg.GetSteps() {
+		if s.GetType() == recipe.Env && slices.Contains(s.GetArgs(), recipe.ServicesVariable) && slices.Contains(s.GetArgs(), recipe.ServicesSystemd) {
+			ask.MadeOn = ask.MadeOn.Needing(types.FeatureSystemd)
+		}
 		if recipe.IsExtended(s.GetType()) {
 			ask.MadeOn = ask.MadeOn.Needing(types.FeatureBuildStages)
 		}

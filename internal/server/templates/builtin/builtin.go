@@ -1,4 +1,4 @@
-// Package builtin has the recipes of the templates that E2B's SDKs expect. They need only Debian's packages. The package has no state.
+// Package builtin has the recipes of the templates that E2B's SDKs expect, and of those for Docker and systemd. They need only Debian's packages. The package has no state.
 package builtin
 
 import (
@@ -40,6 +40,7 @@ type Template struct {
 	packages string
 	options  map[string]string // their packages
 	setup    string
+	services string // a value of recipe.ServicesVariable
 }
 
 // All returns the built-in templates.
@@ -62,6 +63,11 @@ func All() []Template {
 			setup: desktopSetup,
 		},
 		{Name: "mcp-gateway", Description: "MCP servers from git repositories, for the mcp option", Minutes: 3, MemoryBytes: 1 << 30, setup: gatewaySetup},
+		{
+			Name: "docker", Description: "Docker with Compose and BuildKit, already running", Minutes: 4, MemoryBytes: 2 << 30,
+			packages: "docker.io docker-cli docker-compose docker-buildx iptables", setup: "usermod -aG docker user", services: recipe.ServicesOn,
+		},
+		{Name: "systemd", Description: "systemd as PID 1, already booted", Minutes: 3, MemoryBytes: 1 << 30, services: recipe.ServicesSystemd},
 	}
 }
 
@@ -102,7 +108,13 @@ func (t *Template) Steps(options []string) ([]recipe.Step, error) {
 		}
 		steps = append(steps, install(packages))
 	}
-	return append(steps, asRoot(t.setup)), nil
+	if t.setup != "" {
+		steps = append(steps, asRoot(t.setup))
+	}
+	if t.services != "" {
+		steps = append(steps, recipe.Step{Type: recipe.Env, Args: []string{recipe.ServicesVariable, t.services}})
+	}
+	return steps, nil
 }
 
 func asRoot(script string) recipe.Step {
