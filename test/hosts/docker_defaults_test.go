@@ -62,8 +62,10 @@ func TestDockerDefaults(t *testing.T) {
 			web=$(docker inspect -f '{{.NetworkSettings.Networks.a.IPAddress}}' web)
 			for n in a b; do docker run --rm --network $n site bash -c "[ -e /bin/grep ] || busybox timeout 3 busybox wget -qO- $web/page; true" 2>/dev/null || :; done
 			docker pause web >/dev/null; docker inspect -f '{{.State.Status}}' web; docker unpause web`
-		wantOutput(t, d, id, use, "built\nbuilt\npaused\nweb")
-		wantOutput(t, d, mustOutput(t, d, "sandbox", "fork", id, "--timeout", "15m"), use, "built\nbuilt\npaused\nweb")
+		want := strings.Repeat("built\n", 2) + "paused\nweb"
+		wantOutput(t, d, id, use, want)
+		wantOutput(t, d, mustOutput(t, d, "sandbox", "fork", id, "--timeout", "15m"), use+"; docker rm -f web; iptables -t nat -S | grep -c 8080 || :", want+"\nweb\n0")
+		wantOutput(t, d, id, "cat /proc/$(cat /var/run/docker-ssd.pid)/comm", "dockerd")
 	})
 	t.Run("rules", func(t *testing.T) {
 		t.Parallel()

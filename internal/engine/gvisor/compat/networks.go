@@ -156,6 +156,9 @@ func (n *networks) Restore(*stack.Stack) {
 			go s.Restore() // blocks until the sockets of all other stacks are restored
 		}
 	}
+	if !slices.ContainsFunc(all[0].Links, func(l planLink) bool { return l.Kind != "loopback" }) {
+		return // nothing is forwarded
+	}
 	if err := translateForwarded(n.stacks[0]); err != nil {
 		log.Warningf("%v", err)
 	}

@@ -5,8 +5,6 @@ import (
 	"fmt"
 	"net/netip"
 
-	"gvisor.dev/gvisor/pkg/sentry/kernel/auth"
-	"gvisor.dev/gvisor/pkg/sentry/socket/netfilter"
 	"gvisor.dev/gvisor/pkg/tcpip"
 	"gvisor.dev/gvisor/pkg/tcpip/header"
 	"gvisor.dev/gvisor/pkg/tcpip/link/ethernet"
@@ -133,8 +131,7 @@ func (p plan) build(s *stack.Stack, ends vethEnds) error {
 	}
 	for ipv6, tables := range map[bool][][]byte{false: p.Tables, true: p.Tables6} {
 		for _, table := range tables {
-			// gVisor rejects the rule that translateForwarded added before 0.6, which then adds another.
-			_ = netfilter.SetEntries(auth.NewRootUserNamespace(), s, table, ipv6)
+			restoreTable(s, table, ipv6)
 		}
 	}
 	return all

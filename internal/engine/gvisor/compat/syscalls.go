@@ -64,7 +64,8 @@ func correctCalls() {
 	wrapCalls(trackBind, unix.SYS_BIND)
 	wrapCalls(acceptAnnouncements, unix.SYS_SENDTO)
 	wrapCalls(fragmentable, unix.SYS_SOCKET)
-	wrapCalls(listCorrectly, unix.SYS_GETSOCKOPT)
+	wrapCalls(recordRules, unix.SYS_SETSOCKOPT)
+	wrapCalls(listRules, unix.SYS_GETSOCKOPT)
 	wrapCalls(useLegacyIptables, unix.SYS_EXECVE)
 }
 

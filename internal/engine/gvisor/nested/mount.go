@@ -55,7 +55,7 @@ func (o overlayType) GetFilesystem(ctx context.Context, v *vfs.VirtualFilesystem
 
 // mount is one request to mount an overlay.
 type mount struct {
-	ctx     context.Context //nolint:containedctx // the task, for the duration of one call
+	ctx     context.Context // the task, for the duration of one call
 	vfs     *vfs.VirtualFilesystem
 	creds   *auth.Credentials
 	options map[string]string

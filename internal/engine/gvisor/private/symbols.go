@@ -61,11 +61,6 @@ func ReleaseFragments(fragments unsafe.Pointer)
 //go:linkname RuleTable gvisor.dev/gvisor/pkg/sentry/socket/netfilter.convertNetstackToBinary4
 func RuleTable(s *stack.Stack, name linux.TableName) (linux.KernelIPTGetEntries, linux.IPTGetinfo, error)
 
-// RuleTable6 is RuleTable for ip6tables.
-//
-//go:linkname RuleTable6 gvisor.dev/gvisor/pkg/sentry/socket/netfilter.convertNetstackToBinary6
-func RuleTable6(s *stack.Stack, name linux.TableName) (linux.KernelIP6TGetEntries, linux.IPTGetinfo, error)
-
 // JoinNetwork moves the calling goroutine into a network namespace.
 //
 //go:linkname JoinNetwork gvisor.dev/gvisor/runsc/sandbox.joinNetNS
