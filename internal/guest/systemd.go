@@ -20,7 +20,7 @@ const (
 
 // takeRole reports whether this process is the agent beside systemd. If it is to become systemd, it returns only after a failure.
 func takeRole() (beside bool, err error) {
-	wanted, beside := os.Getenv(initVariable) != "", os.Getenv(besideVariable) != ""
+	wanted, beside := os.Getenv(initVariable) != "", os.Getenv(besideVariable) != "" //nolint:forbidigo // the agent has no settings
 	if err := errors.Join(os.Unsetenv(initVariable), os.Unsetenv(besideVariable)); err != nil {
 		return beside, err
 	}
@@ -41,6 +41,7 @@ func handOver() error {
 	}
 	// systemd would mount /run after the agent has written to it.
 	err := errors.Join(unix.Mount("tmpfs", "/run", "tmpfs", unix.MS_NOSUID|unix.MS_NODEV, "mode=755"),
+		unix.Mount("", "/run", "", unix.MS_SHARED, ""), // systemd mounts credentials from another namespace
 		unix.Mount("cgroup2", "/sys/fs/cgroup", "cgroup2", 0, "nsdelegate"))
 	if err != nil {
 		return fmt.Errorf("mount its file systems: %w", err)

@@ -95,6 +95,7 @@ func TestBuiltinMachines(t *testing.T) {
 		const query = "cd /; sudo -u postgres psql -tAc 'select 42'"
 		id := start(t, "systemd")
 		want(t, id, "systemctl is-system-running", "running")
+		want(t, id, "sudo systemd-run --wait -Pq -u own -p User=user -p SetCredential=key:secret cat /run/credentials/own.service/key", "secret")
 		want(t, id, "sudo apt-get install -qq postgresql >/dev/null && sudo systemctl start postgresql && "+query, "42")
 		mustCLI(t, d, "sandbox", "pause", id)
 		mustCLI(t, d, "sandbox", "resume", id)

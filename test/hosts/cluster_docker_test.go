@@ -64,13 +64,10 @@ func TestClusterMovesDocker(t *testing.T) {
 // BenchmarkDockerDrivers reports what overlay2 takes for a five-layer image, as a share of what vfs takes.
 func BenchmarkDockerDrivers(b *testing.B) {
 	l := newDockerLab(b, 1, randomLayer(b, 5000), randomLayer(b, 2000), randomLayer(b, 1000), randomLayer(b, 500))
-	steps := "FROM " + l.registry + "/app:1\n"
-	for i := range 10 {
-		steps += fmt.Sprintf("RUN echo step >/file%d\n", i)
-	}
+	image, steps := l.registry+"/app:1", "FROM app\n"+strings.Repeat("RUN echo step >>/log\n", 10)
 	for b.Loop() {
 		vfs, overlay := l.start("--storage-driver vfs"), l.start("")
-		for _, work := range [][2]string{{"pull", "docker pull " + l.registry + "/app:1"}, {"build", "printf '" + steps + "' | DOCKER_BUILDKIT=1 docker build -"}} {
+		for _, work := range [][2]string{{"pull", "docker pull " + image + " && docker tag " + image + " app"}, {"build", "printf '" + steps + "' | DOCKER_BUILDKIT=1 docker build -"}} {
 			disk, cpu := l.cost(overlay, work[1])
 			vfsDisk, vfsCPU := l.cost(vfs, work[1])
 			b.Logf("%s: %.1f and %.1f MiB, %.1f and %.1f s of CPU time", work[0], disk, vfsDisk, cpu, vfsCPU)

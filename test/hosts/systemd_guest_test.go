@@ -7,7 +7,7 @@ import (
 	"github.com/cloister-dev/cloister/test/harness"
 )
 
-const counterUnit = `RUN printf '[Service]\nExecStart=/bin/sh -c "echo started >>/var/starts; exec sleep 1d"\nRestart=always\nRestartSec=0\n[Install]\nWantedBy=multi-user.target\n' ` +
+const counterUnit = "ENV CLOISTER_SERVICES=systemd\n" + `RUN printf '[Service]\nExecStart=/bin/sh -c "echo started >>/var/starts; exec sleep 1d"\nRestart=always\nRestartSec=0\n[Install]\nWantedBy=multi-user.target\n' ` +
 	">/etc/systemd/system/counter.service && systemctl enable counter\n"
 
 // TestSystemdInASandbox boots systemd as PID 1, from saved processes and from files.
@@ -17,7 +17,7 @@ func TestSystemdInASandbox(t *testing.T) {
 	tree := harness.TinyTree(t, "grep", "ln", "pgrep")
 	addPackages(t, tree, "", `$(apt-get -s -o Dir::State::status=/dev/null install --no-install-recommends systemd | awk '$1 == "Inst" {print $2}')`)
 	d := harness.Start(t, "--pool-min", "0", "--pool-max", "0", "--sandbox-memory", "256MiB", "--base-sources", "dir:"+tree)
-	if out := buildSteps(t, d, "booted", counterUnit, "--services", "systemd"); !strings.Contains(out, "with a process checkpoint") {
+	if out := buildSteps(t, d, "booted", counterUnit); !strings.Contains(out, "with a process checkpoint") {
 		t.Fatal(out)
 	}
 	id := mustOutput(t, d, "sandbox", "create", "--timeout", "15m", "-t", "booted")

@@ -6,6 +6,7 @@ if ! grep -q ' /sys/fs/cgroup' /proc/mounts && ! mount -t cgroup2 none /sys/fs/c
 	done
 fi
 setsid dockerd &
+echo $! >/var/run/docker-ssd.pid # for `service docker`
 until docker version >/dev/null 2>&1; do
 	kill -0 $! || exit 1
 	sleep 0.2

@@ -1,14 +1,14 @@
 # shellcheck shell=sh
 # Prepares an image for systemd as PID 1.
 set -e
-if [ ! -x /lib/systemd/systemd ]; then
-	if ! command -v apt-get >/dev/null; then
-		echo 'the image has no /lib/systemd/systemd: install systemd in a step' >&2
-		exit 1
-	fi
-	apt-get update -qq -o Acquire::Languages=none
-	DEBIAN_FRONTEND=noninteractive apt-get install -qq --no-install-recommends -o Acquire::Retries=3 systemd dbus
+if { [ ! -x /lib/systemd/systemd ] || [ ! -x /usr/bin/dbus-daemon ]; } && command -v apt-get >/dev/null; then
+	apt-get update -qq -o Acquire::Languages=none || :
+	DEBIAN_FRONTEND=noninteractive apt-get install -qq --no-install-recommends -o Acquire::Retries=3 systemd dbus || :
 	apt-get clean
+fi
+if [ ! -x /lib/systemd/systemd ]; then
+	echo 'the image has no /lib/systemd/systemd: install systemd in an earlier step' >&2
+	exit 1
 fi
 mkdir -p /etc/systemd/system
 mask() { for unit; do ln -sf /dev/null "/etc/systemd/system/$unit"; done; }

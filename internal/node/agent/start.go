@@ -167,13 +167,7 @@ func (gs *guests) launch(ctx context.Context, in *instance, spec engine.Spec) er
 		return err
 	}
 	spec.ID, spec.RootFS, spec.ScratchDir, spec.NetNS, spec.Hostname = in.id, path, gs.cfg.ScratchDir, att.NetNS, string(in.id)
-	spec.Args, spec.Env = gs.cfg.GuestArgs, []string{"PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin", "HOME=/root"}
-	if r.Engine.UsesSentry() {
-		spec.Env = append(spec.Env, mallocTunables)
-	}
-	if runsSystemd(&r) {
-		spec.Env = append(spec.Env, recipe.InitVariable+"=systemd")
-	}
+	spec.Args, spec.Env = gs.cfg.GuestArgs, agentEnv(&r)
 	spec.Limits, spec.Engine, spec.Owner, spec.Listens = r.Resources, r.Engine, r.Project.String(), true
 	spec.LargeIDs = gs.largeIDs(ctx, &r)
 	spec.Volatile = r.BuildID != "" // dpkg flushes every package
@@ -431,4 +425,16 @@ func (gs *guests) adoptNetwork(ctx context.Context, in *instance) error {
 	r := in.record()
 	gs.assignCPU(&r)
 	return gs.network.Adopt(ctx, toAttachment(in.id, &r.Network), policyOf(&r))
+}
+
+// agentEnv returns the environment of a sandbox's first process.
+func agentEnv(r *journal.Record) []string {
+	env := []string{"PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin", "HOME=/root"}
+	if r.Engine.UsesSentry() {
+		env = append(env, mallocTunables)
+	}
+	if runsSystemd(r) {
+		env = append(env, recipe.InitVariable+"=systemd")
+	}
+	return env
 }

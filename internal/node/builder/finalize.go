@@ -62,12 +62,7 @@ func (r *run) finalize(ctx context.Context) (buildResult, error) {
 		Start: r.spec.start, Ready: r.spec.ready, Guest: new(r.startGuest()),
 	})
 	if m, ok := r.reuse(key); ok {
-		for _, s := range r.services {
-			r.bd.info(stepFinalize, "CACHED service "+strings.ToValidUTF8(s.Name, "?")+" was started")
-		}
-		if r.spec.hasCommands() {
-			r.bd.info(stepFinalize, "CACHED start command: "+wire.Clip(r.spec.start, 500))
-		}
+		r.logReuse()
 		out.checkpoint = m
 		return out, nil
 	}
@@ -110,6 +105,15 @@ func (r *run) reuse(key string) (*agentv1.Checkpoint, bool) {
 	}
 	m, err := r.host.LinkCheckpoint(r.bd.id, id)
 	return m, err == nil
+}
+
+func (r *run) logReuse() {
+	for _, s := range r.services {
+		r.bd.info(stepFinalize, "CACHED service "+strings.ToValidUTF8(s.Name, "?")+" was started")
+	}
+	if r.spec.hasCommands() {
+		r.bd.info(stepFinalize, "CACHED start command: "+wire.Clip(r.spec.start, 500))
+	}
 }
 
 // startAndSave saves a sandbox of the final image once it is ready.

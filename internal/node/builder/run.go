@@ -83,20 +83,21 @@ func (b *Builder) produce(ctx context.Context, bd *build, o *buildSpec) (buildRe
 	if r.mode = r.guest.ImageMode(); o.base == "" && base.Config.Labels[image.LabelRootFS] == "" && !r.asDocker() {
 		r.imageEnv = r.guest.Env
 	}
-	if !o.plain() || o.tools && base.Missing.Install != "" { // otherwise the base is the result
+	lacksSystemd := o.base == "" && base.Config.Labels[image.LabelRootFS] == "" && recipe.UsesSystemd(r.guest.Env)
+	if !o.plain() || o.tools && base.Missing.Install != "" || lacksSystemd { // otherwise the base is the result
 		if err := b.pin(ctx, o, &base.Image); err != nil {
 			return buildResult{}, failedAt(stepBase, err)
 		}
 	}
 	defer r.closeSandbox()
-	if err := r.installTools(ctx, &base.Missing); err != nil {
+	if err = r.installTools(ctx, &base.Missing); err == nil && lacksSystemd {
+		_, err = r.setUpSystemd(ctx, stepBase)
+	}
+	if err != nil {
 		return buildResult{}, failedAt(stepBase, err)
 	}
 	if err := r.runStages(ctx); err != nil {
 		return buildResult{}, err
-	}
-	if err := r.setUpSystemd(ctx); err != nil {
-		return buildResult{}, failedAt(stepFinalize, err)
 	}
 	out, err := r.finalize(ctx)
 	if o.plain() && out.checkpoint == nil {
@@ -222,10 +223,13 @@ func (r *run) applyStep(ctx context.Context, i int, useCache bool) (cached bool,
 	r.bd.info(name, fmt.Sprintf("%sbuilding step %d/%d: %s", mark, i+1, len(r.spec.steps), stepText(s)))
 	if !changesFiles(s) {
 		r.classifyVariables(s, after, name)
+		cached, err = r.followVariables(ctx, after, name)
+		cached = cached && useCache
 	} else if !cached {
-		if layer, err = r.step(ctx, s, after, i); err != nil {
-			return false, err
-		}
+		layer, err = r.step(ctx, s, after, i)
+	}
+	if err != nil {
+		return false, err
 	}
 	r.addLayer(layer)
 	r.guest = after

@@ -73,5 +73,9 @@ func (r *run) startServices(ctx context.Context) (started int) {
 		started++
 		r.bd.info(stepFinalize, fmt.Sprintf("service %s was started", name))
 	}
+	if started > 0 && recipe.UsesSystemd(r.guest.Env) {
+		const list = recipe.UseSystemPath + `systemctl --failed --no-legend --plain | while read -r unit _; do echo "unit $unit has failed"; done`
+		_ = r.asRoot(ctx, list, types.GuestSettings{WorkDir: "/"}, stepFinalize) // only for the log
+	}
 	return started
 }

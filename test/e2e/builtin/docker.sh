@@ -33,6 +33,8 @@ services:
 networks: {front: {}}
 volumes: {data: {}}
 END
+sudo service docker restart
+until docker version >/dev/null 2>&1; do sleep 0.2; done
 docker compose -p app up --build --wait
 expect "$(curl -s localhost:8080/page)" built
 expect "$(docker compose -p app exec -T client sh -c 'wget -qO /data/page web/page && cat /data/page')" built

@@ -79,11 +79,11 @@ func TestOverlayMatchesLinux(t *testing.T) {
 		s.id = strings.TrimSpace(s.cli("sandbox", "create", "--timeout", "1h", "-t", template))
 	}
 
-	context, steps := t.TempDir(), "FROM base\nUSER root\n"
+	context, steps := t.TempDir(), []byte("FROM base\nUSER root\n")
 	for range 3 {
-		steps += "RUN " + enter + l.add() + "; treeprobe unmount o\n"
+		steps = fmt.Appendf(steps, "RUN %s%s; treeprobe unmount o\n", enter, l.add())
 	}
-	if err := os.WriteFile(filepath.Join(context, "Dockerfile"), []byte(steps), 0o600); err != nil {
+	if err := os.WriteFile(filepath.Join(context, "Dockerfile"), steps, 0o600); err != nil {
 		t.Fatal(err)
 	}
 	s.cli("template", "build", context, "--name", "layers", "--from-template", "base")
@@ -115,7 +115,7 @@ func TestOverlayOnAFullDisk(t *testing.T) {
 	s := newSandbox(t, tree, "gvisor", "--sandbox-memory", "64MiB", "--sandbox-disk", "64MiB")
 	const script = `exec 2>&1; mkdir -p /l/{low/dir,up,work,o,many}; cd /l
 		for i in {1..50}; do echo old >low/$i; done; dd if=/dev/zero of=low/large bs=1M count=20 status=none
-		mount -t overlay overlay -o lowerdir=low,upperdir=up,workdir=work o; cd o
+		mount -t overlay none -o lowerdir=low,upperdir=up,workdir=work o; cd o
 		before=$(stat -c %d:%i 1); for i in {1..40}; do echo new >$i; done; [ $before = $(stat -c %d:%i 1) ] && echo same file
 		dd if=/dev/zero of=fill bs=1M status=none; echo x >>large; stat -c %s large; rm fill
 		i=0; while : >../many/$((i++)); do :; done 2>/dev/null
