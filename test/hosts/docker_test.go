@@ -58,6 +58,7 @@ func asRoot(tb testing.TB, d cliHost, id, script string) string {
 
 const startDocker = `
 exec 2>&1
+busybox stat -f /sys/fs/cgroup >/dev/null # must not select v2
 busybox mount -t tmpfs none /sys/fs/cgroup
 tail -n +2 /proc/cgroups | while read name rest; do # as the package's init script does
   mkdir /sys/fs/cgroup/$name && busybox mount -t cgroup -o $name none /sys/fs/cgroup/$name

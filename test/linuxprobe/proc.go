@@ -67,6 +67,10 @@ func procProbes() probes {
 		"fdinfo":        hasRows("self/fdinfo/0", "pos flags mnt_id"),
 		"locks":         hasRows("locks", ""),
 		"process":       describeProcess,
+		"statx": func() {
+			var st unix.Statx_t
+			report(unix.Statx(unix.AT_FDCWD, "/proc", 0, unix.STATX_BASIC_STATS, &st), st.Mask&unix.STATX_BASIC_STATS)
+		},
 		"core-filter": func() {
 			report(must(strconv.ParseUint(strings.TrimSpace(procFile(os.Getpid(), "coredump_filter")), 16, 32)) & 3)
 		},

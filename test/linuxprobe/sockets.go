@@ -11,6 +11,10 @@ import (
 
 func socketProbes() probes {
 	return probes{
+		"tcp-credentials": func() {
+			peer, err := unix.GetsockoptUcred(must(unix.Socket(unix.AF_INET, unix.SOCK_STREAM, 0)), unix.SOL_SOCKET, unix.SO_PEERCRED)
+			report(peer.Pid, peer.Uid, peer.Gid, err)
+		},
 		"epoll-close": epollAfter(func(client, peer int) {
 			check(unix.Shutdown(client, unix.SHUT_WR))
 			must(unix.Read(peer, make([]byte, 1)))

@@ -66,6 +66,8 @@ func correctCalls() {
 	wrapCalls(fragmentable, unix.SYS_SOCKET)
 	wrapCalls(recordRules, unix.SYS_SETSOCKOPT)
 	wrapCalls(listRules, unix.SYS_GETSOCKOPT)
+	wrapCalls(unknownPeer, unix.SYS_GETSOCKOPT)
+	wrapCalls(completeStatx, unix.SYS_STATX)
 	wrapCalls(useLegacyIptables, unix.SYS_EXECVE)
 }
 

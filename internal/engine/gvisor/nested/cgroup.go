@@ -2,6 +2,7 @@ package nested
 
 import (
 	"path"
+	"slices"
 
 	"gvisor.dev/gvisor/pkg/abi/linux"
 	"gvisor.dev/gvisor/pkg/context"
@@ -24,7 +25,8 @@ import (
 const cgroupRoot = "/sys/fs/cgroup"
 
 func installCgroups() {
-	compat.WrapNamed(mountBefore(cgroupRoot), "statfs")           // how container engines ask for the version
+	// Container engines ask for the version with statfs. So do other programs, after which a script may still want to mount v1.
+	compat.WrapNamed(mountBefore(cgroupRoot, "dockerd", "containerd", "buildkitd", "podman", "runc", "crun"), "statfs")
 	compat.WrapNamed(mountBefore("/etc/init.d/docker"), "execve") // would mount v1
 	compat.WrapNamed(acceptDeviceFilters, "bpf")
 }
@@ -50,11 +52,12 @@ func (c cgroupType) GetFilesystem(ctx context.Context, v *vfs.VirtualFilesystem,
 	return fs, root, nil
 }
 
-// mountBefore mounts cgroup v2 before a call whose first argument is the given path.
-func mountBefore(trigger string) func(kernel.SyscallFn) kernel.SyscallFn {
+// mountBefore mounts cgroup v2 before a call whose first argument is the given path, in any process or only in the named ones.
+func mountBefore(trigger string, programs ...string) func(kernel.SyscallFn) kernel.SyscallFn {
 	return func(call kernel.SyscallFn) kernel.SyscallFn {
 		return func(t *kernel.Task, n uintptr, args arch.SyscallArguments) (uintptr, *kernel.SyscallControl, error) {
-			if name, _ := t.CopyInString(args[0].Pointer(), len(trigger)+len("/\x00")); path.Clean(name) == trigger {
+			name, _ := t.CopyInString(args[0].Pointer(), len(trigger)+len("/\x00")) // a longer one does not match
+			if path.Clean(name) == trigger && (len(programs) == 0 || slices.Contains(programs, t.Name())) {
 				_ = file{dirfd: linux.AT_FDCWD}.withName(t, cgroupRoot, mountCgroups) // the caller then finds no cgroups
 			}
 			return call(t, n, args)
