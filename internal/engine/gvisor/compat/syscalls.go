@@ -1,7 +1,9 @@
 package compat
 
 import (
+	"maps"
 	"slices"
+	"sync"
 
 	"golang.org/x/sys/unix"
 	"gvisor.dev/gvisor/pkg/errors"
@@ -26,14 +28,32 @@ func wrapCalls(wrap func(kernel.SyscallFn) kernel.SyscallFn, numbers ...uintptr)
 // WrapNamed wraps the guest's system calls with the given names, or all of them if there are no names. It updates gVisor's tables for all
 // architectures.
 func WrapNamed(wrap func(kernel.SyscallFn) kernel.SyscallFn, names ...string) {
-	for _, table := range kernel.SyscallTables() {
-		for n, call := range table.Table {
-			if len(names) == 0 || slices.Contains(names, call.Name) {
-				replaceCall(table, n, wrap(call.Fn))
-			}
+	index := callsByName()
+	if len(names) == 0 {
+		names = slices.Collect(maps.Keys(index))
+	}
+	for _, name := range names {
+		for _, at := range index[name] {
+			replaceCall(at.table, at.number, wrap(at.table.Table[at.number].Fn))
 		}
 	}
 }
+
+type tableEntry struct {
+	table  *kernel.SyscallTable
+	number uintptr
+}
+
+// callsByName spares each start of a sentry a scan of the tables for each wrapper.
+var callsByName = sync.OnceValue(func() map[string][]tableEntry { //nolint:gochecknoglobals // constant once built
+	index := map[string][]tableEntry{}
+	for _, table := range kernel.SyscallTables() {
+		for n, call := range table.Table {
+			index[call.Name] = append(index[call.Name], tableEntry{table, n})
+		}
+	}
+	return index
+})
 
 // replaceCall updates both copies of a table's entry. table.Init would copy all entries, for each wrapper and at each start of a sentry.
 func replaceCall(table *kernel.SyscallTable, n uintptr, fn kernel.SyscallFn) {
