@@ -71,19 +71,18 @@ func (b *Builder) produce(ctx context.Context, bd *build, o *buildSpec) (buildRe
 	if err != nil {
 		return buildResult{}, failedAt(stepBase, err)
 	}
+	r := &run{Builder: b, bd: bd, spec: o, base: base.Image, config: o.config, guest: baseSettings(o, &base)}
 	if o.base == "" {
 		if err := o.adopt(base.Config.Labels); err != nil {
 			return buildResult{}, failedAt(stepBase, err)
 		}
-	}
-	r := &run{Builder: b, bd: bd, spec: o, base: base.Image, config: o.config, guest: baseSettings(o, &base)}
-	if o.base == "" {
 		r.config = bd.configFor(&base)
 	}
-	if r.mode = r.guest.ImageMode(); o.base == "" && base.Config.Labels[image.LabelRootFS] == "" && !r.asDocker() {
+	foreign := o.base == "" && base.Config.Labels[image.LabelRootFS] == "" // not pushed from a template
+	if r.mode = r.guest.ImageMode(); foreign && !r.asDocker() {
 		r.imageEnv = r.guest.Env
 	}
-	lacksSystemd := o.base == "" && base.Config.Labels[image.LabelRootFS] == "" && recipe.UsesSystemd(r.guest.Env)
+	lacksSystemd := foreign && recipe.UsesSystemd(r.guest.Env)
 	if !o.plain() || o.tools && base.Missing.Install != "" || lacksSystemd { // otherwise the base is the result
 		if err := b.pin(ctx, o, &base.Image); err != nil {
 			return buildResult{}, failedAt(stepBase, err)

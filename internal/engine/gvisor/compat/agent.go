@@ -4,6 +4,7 @@ import (
 	"gvisor.dev/gvisor/pkg/abi/linux"
 	"gvisor.dev/gvisor/pkg/sentry/arch"
 	"gvisor.dev/gvisor/pkg/sentry/kernel"
+	"gvisor.dev/gvisor/pkg/sentry/kernel/auth"
 )
 
 // AgentName is the name of the guest agent's binary, which also runs the code interpreter.
@@ -19,8 +20,9 @@ func isBesideInit(k *kernel.Kernel, tg *kernel.ThreadGroup) bool {
 	if !tg.IsChildSubreaper() {
 		return false
 	}
-	parent := tg.Leader().Parent()
-	return parent != nil && parent.ThreadGroup() == k.GlobalInit() && tg.Leader().Name() == AgentName
+	leader := tg.Leader()
+	parent := leader.Parent()
+	return parent != nil && parent.ThreadGroup() == k.GlobalInit() && leader.Name() == AgentName && leader.Credentials().RealKUID == auth.RootKUID
 }
 
 // Agent returns the guest agent's process.
