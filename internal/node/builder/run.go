@@ -82,17 +82,8 @@ func (b *Builder) produce(ctx context.Context, bd *build, o *buildSpec) (buildRe
 	if r.mode = r.guest.ImageMode(); foreign && !r.asDocker() {
 		r.imageEnv = r.guest.Env
 	}
-	lacksSystemd := foreign && recipe.UsesSystemd(r.guest.Env)
-	if !o.plain() || o.tools && base.Missing.Install != "" || lacksSystemd { // otherwise the base is the result
-		if err := b.pin(ctx, o, &base.Image); err != nil {
-			return buildResult{}, failedAt(stepBase, err)
-		}
-	}
 	defer r.closeSandbox()
-	if err = r.installTools(ctx, &base.Missing); err == nil && lacksSystemd {
-		_, err = r.setUpSystemd(ctx, stepBase)
-	}
-	if err != nil {
+	if err := r.prepareBase(ctx, &base.Missing, foreign && recipe.UsesSystemd(r.guest.Env)); err != nil {
 		return buildResult{}, failedAt(stepBase, err)
 	}
 	if err := r.runStages(ctx); err != nil {
@@ -103,6 +94,20 @@ func (b *Builder) produce(ctx context.Context, bd *build, o *buildSpec) (buildRe
 		out.origin, out.originTools = base.Resolved, len(r.layers) > 0
 	}
 	return out, failedAt(stepFinalize, err)
+}
+
+// prepareBase pins the base image, and adds what it lacks before the first step.
+func (r *run) prepareBase(ctx context.Context, lacks *image.MissingTools, lacksSystemd bool) error {
+	if !r.spec.plain() || r.spec.tools && lacks.Install != "" || lacksSystemd { // otherwise the base is the result
+		if err := r.pin(ctx, r.spec, &r.base); err != nil {
+			return err
+		}
+	}
+	err := r.installTools(ctx, lacks)
+	if err == nil && lacksSystemd {
+		_, err = r.setUpSystemd(ctx, stepBase)
+	}
+	return err
 }
 
 // adopt fills unset fields from the labels of an image that was pushed from a template.
