@@ -88,8 +88,9 @@ function Connected({ vm, address, password }: Props) {
     keyboard.current?.press(keys.keys)
     screen.current?.focus()
   }
-  const paste = () => {
-    if (document.fullscreenElement) void document.exitFullscreen() // full screen would hide the dialog
+  const paste = async () => {
+    // Full screen would hide the dialog, and leaving it moves the layout and the focus.
+    if (document.fullscreenElement) await document.exitFullscreen()
     setTyping(true)
   }
   return (
@@ -117,7 +118,7 @@ function Connected({ vm, address, password }: Props) {
             {t.vms.typePassword}
           </Button>
         )}
-        <Button size="compact-xs" variant="default" disabled={phase !== 'open'} onClick={paste}>
+        <Button size="compact-xs" variant="default" disabled={phase !== 'open'} onClick={() => void paste()}>
           {t.vms.paste}
         </Button>
         <button
