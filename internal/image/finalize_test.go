@@ -31,7 +31,7 @@ func TestFinalize(t *testing.T) {
 		{"/etc/sudoers", "root ALL=(ALL) ALL\n@includedir /etc/sudoers.d\n", 0o440, 0},
 		{"/etc/resolv.conf", "nameserver 9.9.9.9\n", 0o644, 0},
 		{"/etc/hostname", "sandbox\n", 0o644, 0},
-		{"/etc/docker/daemon.json", `{"iptables": false, "ip6tables": false, "features": {"containerd-snapshotter": false}}` + "\n", 0o644, 0},
+		{"/etc/docker/daemon.json", "{}\n", 0o644, 0},
 		{"/etc/profile", "if [ \"${EUID:-$(id -u)}\" -eq 0 ]; then\n  [ \"${EUID:-$(id -u)}\" ]\nfi\nfor i in /etc/profile.d/[a-zA-Z0-9_]*.sh\n", 0o644, 0},
 		{"/usr/sbin/policy-rc.d", "#!/bin/sh\nexit 101\n", 0o755, 0},
 		{"/etc/gdb/gdbinit.d/watchpoints.gdb", "set can-use-hw-watchpoints 0\n", 0o644, 0},

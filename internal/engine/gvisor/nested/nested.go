@@ -7,6 +7,7 @@ package nested
 import (
 	"reflect"
 	"slices"
+	"sync"
 
 	"gvisor.dev/gvisor/pkg/sentry/fsimpl/cgroup2fs"
 	"gvisor.dev/gvisor/pkg/sentry/fsimpl/overlay"
@@ -23,11 +24,20 @@ const Format = packed.Format + 1
 
 // Install wraps system calls. It must precede the creation of the kernel.
 func Install() {
-	state.Register((*view)(nil))
 	installEscapes()
 	installInodeLimit()
 	installCgroups()
 }
+
+// RegisterState lets checkpoints contain views. It must precede a restore, and follow all other registrations.
+//
+// A checkpoint has a hash of the registered types. The hash must not include the view, or no checkpoint of 0.4 or 0.5 would load. Computing
+// it takes time, so a guest that boots calls this function at its first mount.
+var RegisterState = sync.OnceFunc(func() { //nolint:gochecknoglobals // gVisor's registry is global
+	released := private.TypeFingerprint()
+	state.Register((*view)(nil))
+	private.CachedFingerprint.Store(released)
+})
 
 // Begin registers the file system types of this package.
 //

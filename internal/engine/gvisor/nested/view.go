@@ -35,6 +35,7 @@ type view struct {
 }
 
 func newView(v *vfs.VirtualFilesystem, dir vfs.VirtualDentry) *view {
+	RegisterState()
 	disk := dir.Mount().Filesystem()
 	w := &view{FilesystemImpl: disk.Impl(), disk: v.NewDisconnectedMount(disk, dir.Mount().Root(), &vfs.MountOptions{}), origins: map[uint64]uint64{}}
 	w.vfsfs.Init(v, &overlay.FilesystemType{}, w)

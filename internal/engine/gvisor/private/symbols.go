@@ -3,6 +3,7 @@ package private
 import (
 	"net"
 	"os"
+	"sync/atomic"
 	"unsafe"
 
 	specs "github.com/opencontainers/runtime-spec/specs-go"
@@ -60,6 +61,16 @@ func ReleaseFragments(fragments unsafe.Pointer)
 //
 //go:linkname RuleTable gvisor.dev/gvisor/pkg/sentry/socket/netfilter.convertNetstackToBinary4
 func RuleTable(s *stack.Stack, name linux.TableName) (linux.KernelIPTGetEntries, linux.IPTGetinfo, error)
+
+// TypeFingerprint returns the hash of all registered types. A checkpoint loads only in a sentry with the same hash.
+//
+//go:linkname TypeFingerprint gvisor.dev/gvisor/pkg/state.schemaFingerprint
+func TypeFingerprint() uint64
+
+// CachedFingerprint is the result of TypeFingerprint. Each registration clears it.
+//
+//go:linkname CachedFingerprint gvisor.dev/gvisor/pkg/state.fingerprint
+var CachedFingerprint atomic.Uint64 //nolint:gochecknoglobals // as above
 
 // JoinNetwork moves the calling goroutine into a network namespace.
 //

@@ -95,7 +95,11 @@ func (b *booter) run() (unix.WaitStatus, error) {
 	}
 	restore := &mapped.Restore{}
 	controlServer(l).Register(restore)
-	onRestore(func(p platform.Platform) { mapped.Prefetch(restore, p, restoredMemory(l)) })
+	onRestore(sentryproto.PlatformKVM, func(platform.Platform) { nested.RegisterState() })
+	onRestore(sentryproto.PlatformSystrap, func(p platform.Platform) {
+		nested.RegisterState()
+		mapped.Prefetch(restore, p, restoredMemory(l))
+	})
 	l.StartControlServer()
 	if err := b.awaitStart(l, args); err != nil {
 		return 0, err

@@ -75,11 +75,11 @@ func (l latePlatform) New(opts platform.Options) (platform.Platform, error) {
 	return tuning.PatchLate(p), nil
 }
 
-// onRestore calls f when a restore on systrap has created its platform and its memory file, before it decodes the kernel's state.
+// onRestore calls f when a restore has created the named platform and its memory file, before it decodes the kernel's state.
 // Preconditions: the sentry has created its first platform.
-func onRestore(f func(platform.Platform)) {
-	if original, err := platform.Lookup(sentryproto.PlatformSystrap); err == nil {
-		platform.Register(sentryproto.PlatformSystrap, &observedPlatform{original, f})
+func onRestore(name string, f func(platform.Platform)) {
+	if original, err := platform.Lookup(name); err == nil {
+		platform.Register(name, &observedPlatform{original, f})
 	}
 }
 
