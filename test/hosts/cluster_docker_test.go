@@ -7,11 +7,13 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"runtime"
 	"strconv"
 	"strings"
 	"testing"
 
 	v1 "github.com/google/go-containerregistry/pkg/v1"
+	"github.com/google/go-containerregistry/pkg/v1/mutate"
 
 	"github.com/cloister-dev/cloister/test/harness"
 	"github.com/cloister-dev/cloister/test/registry"
@@ -28,7 +30,16 @@ func newDockerLab(tb testing.TB, nodes int, layers ...string) *dockerLab {
 	tb.Helper()
 	l := &dockerLab{Cluster: harness.NewCluster(tb, harness.Shape{Nodes: nodes, Tree: dockerTree(tb)}), tb: tb}
 	r := registry.New(tb, "")
-	r.Push("app:1", registry.Image(tb, v1.Config{}, append([]string{harness.TinyTree(tb)}, layers...)...))
+	image := registry.Image(tb, v1.Config{}, append([]string{harness.TinyTree(tb)}, layers...)...)
+	config, err := image.ConfigFile()
+	if err == nil {
+		config.OS, config.Architecture = "linux", runtime.GOARCH // or BuildKit ignores the local image
+		image, err = mutate.ConfigFile(image, config)
+	}
+	if err != nil {
+		tb.Fatal(err)
+	}
+	r.Push("app:1", image)
 	r.Serve(l.Server.Listen(tb.Context(), ":18001"))
 	l.registry = l.Server.Addr.String() + ":18001"
 	mustOutput(tb, l.Server, "project", "set-services", "default", l.registry)
