@@ -56,19 +56,22 @@ func (c *command) send(r *http.Request, body []byte) (*http.Response, error) {
 	t := &resume.Transport{Next: c, Ready: c.ready, Final: func(_ *http.Request, err error) bool { return isUnsent(err) }}
 	res, err := t.Send(r, body)
 	if err == nil && res.StatusCode == http.StatusOK && resume.IsStream(r.URL.Path) && res.ContentLength < 0 {
-		res.Body = &explainedStream{ReadCloser: res.Body, explain: func() []byte { return c.lostWithNode(ctx) }}
+		res.Body = &explainedStream{ReadCloser: res.Body, explain: func() []byte { return c.explainLoss(ctx) }}
 	}
 	return res, err
 }
 
-// lostWithNode returns the message that ends a stream whose sandbox is lost, or nil if it is not.
-func (c *command) lostWithNode(ctx context.Context) []byte {
+// explainLoss returns the message that ends a stream whose sandbox is lost, or nil if it is not.
+func (c *command) explainLoss(ctx context.Context) []byte {
 	route, err := c.forwarder.router.Route(ctx, c.dest.id)
 	if cut := c.cutBy(); errors.Is(cut, errNodeDown) {
 		route, err = c.forwarder.finalRoute(context.WithoutCancel(ctx), c.dest, cut), nil
 	}
 	if err != nil || route.State != types.StateLost {
 		return nil
+	}
+	if route.Outlook() == types.OutlookUnreachable {
+		return resume.Failure(notServing(c.dest.target, route).message)
 	}
 	return resume.Failure(notFoundSince("it ended while the request was open", route.Reason))
 }
@@ -153,7 +156,7 @@ func notFollowing(t target, r types.Route) *failure {
 	case !r.KeepsStreams():
 		return notFound(t, nil)
 	case r.State != types.StateRunning || r.Frozen():
-		return overdue(t, r.State, nil)
+		return overdue(t, r, nil)
 	}
 	return nil
 }

@@ -64,7 +64,7 @@ func credentialsOf(t target, r types.Route, h head) credentials {
 // mayWake rejects resuming a sandbox for a health check, or resuming a secure one for a request that its agent would reject.
 func (w *waits) mayWake(ctx context.Context, dest destination) *failure {
 	t, v := dest.target, dest.credentials
-	if t.port == GuestAgentPort && t.path == "/health" {
+	if t.isHealthCheck() {
 		return notServing(t, dest.route)
 	}
 	refused := denied(t, "The sandbox is paused, and a request to its agent can resume it only with the access token")

@@ -116,10 +116,10 @@ func tooMany(t target) *failure {
 }
 
 // overdue returns the failure for a sandbox that did not start running within the wait timeout.
-func overdue(t target, state types.SandboxState, err error) *failure {
+func overdue(t target, r types.Route, err error) *failure {
 	return &failure{
 		status: http.StatusServiceUnavailable, cause: causeTransitioning, id: t.id, port: t.port, title: "Sandbox In Transition",
-		message: fmt.Sprintf("The sandbox is still %s. Try again in a moment.", state), err: err,
+		message: fmt.Sprintf("The sandbox is still %s. Try again in a moment.", r.Condition()), err: err,
 	}
 }
 
@@ -154,41 +154,54 @@ func clientGone(t target, err error) *failure {
 // notServing returns the failure for a sandbox's state, or nil if it accepts requests.
 func notServing(t target, r types.Route) *failure {
 	f := &failure{status: http.StatusBadGateway, cause: causeNotRunning, id: t.id, port: t.port, title: "Sandbox Not Running"}
-	switch r.State {
-	case types.StateRunning:
-		if !r.Frozen() {
-			return nil
-		}
+	switch outlook := r.Outlook(); {
+	case r.Frozen():
 		f.status, f.cause, f.title = http.StatusServiceUnavailable, causeExhausted, "Sandbox Frozen"
 		f.inStream = true
 		f.message = "The sandbox is " + r.Reason + ". It continues when the node has enough."
-	case types.StateCreating, types.StatePausing, types.StateResuming, types.StateMigrating:
+	case outlook == types.OutlookRunning:
+		return nil
+	case outlook == types.OutlookChanging:
 		f.status, f.cause, f.title = http.StatusConflict, causeTransitioning, "Sandbox In Transition"
 		f.message = "The sandbox is still transitioning. Try again in a moment."
-	case types.StateFailed:
-		f.message = notFoundSince("it failed", r.Reason)
-	case types.StateLost:
-		f.message = notFoundSince("it was lost", r.Reason)
-	case types.StatePaused, types.StateStopping, types.StateStopped:
-		f.message = notFoundSince("it is "+string(r.State), r.Reason)
-	case types.StateDeleted:
+	case outlook == types.OutlookInterrupted:
+		return overdue(t, r, nil)
+	case outlook == types.OutlookUnreachable:
+		if f = unreachable(t, nil); r.Cause != "" {
+			f.message = withReason("The sandbox cannot be reached now, but may return. It is "+r.Condition(), r.Reason)
+		}
+	case r.State == types.StateDeleted:
 		return notFound(t, nil)
+	case r.State == types.StateFailed:
+		f.message = notFoundSince("it failed", r.Reason)
+	case r.State == types.StateLost:
+		f.message = notFoundSince("it was lost", r.Reason)
 	default:
-		return unreachable(t, fmt.Errorf("sandbox %s: unknown state %q", t.id, r.State))
+		f.message = notFoundSince("it is "+string(r.State), r.Reason)
 	}
 	return f
 }
 
-// messageNotFound is part of every response for a sandbox that is not running. The E2B SDKs match it to decide whether to resume the
-// sandbox or create another.
+// interrupted returns the failure for a request that got no response from a sandbox that still exists.
+func interrupted(t target, why string, err error) *failure {
+	return &failure{
+		status: http.StatusServiceUnavailable, cause: causeTransitioning, id: t.id, port: t.port, title: "Request Interrupted",
+		message: "The request was interrupted, and may have taken effect: " + why + ".", err: err,
+	}
+}
+
+// messageNotFound is part of every response for a sandbox whose outlook is final, and of no other. The E2B SDKs match it to decide whether
+// to resume the sandbox or create another.
 const messageNotFound = "The sandbox was not found"
 
 // notFoundSince returns messageNotFound with an explanation. The reason may be empty.
-func notFoundSince(what, reason string) string {
-	if reason != "" {
-		what += ": " + reason
+func notFoundSince(what, reason string) string { return withReason(messageNotFound+": "+what, reason) }
+
+func withReason(message, reason string) string {
+	if reason == "" {
+		return message
 	}
-	return messageNotFound + ": " + what
+	return message + ": " + reason
 }
 
 // wireFailure is the JSON body that the E2B SDKs parse.

@@ -242,6 +242,8 @@ func (f *forwarder) diagnose(ctx context.Context, dest destination, u failedAtte
 		return clientGone(t, err)
 	case errors.Is(err, errSandboxEnded), errors.Is(u.broken, errSandboxEnded), f.hasEnded(ctx, dest):
 		return f.sandboxEnded(ctx, dest, u)
+	case t.port == GuestAgentPort: // the SDKs would take a 502 for the sandbox's end
+		return interrupted(t, "the connection to the sandbox was closed", err)
 	}
 	return &failure{
 		status: http.StatusBadGateway, cause: causeGuest, id: t.id, port: t.port, title: "No Response",
@@ -270,10 +272,15 @@ func dialFailure(t target, err error) *failure {
 
 // nodeLacks returns the failure for a stale route: the sandbox has left the node, or is being paused or resumed there.
 func (f *forwarder) nodeLacks(ctx context.Context, dest destination, err error) *failure {
+	if f.waits.sync != nil {
+		f.waits.sync(ctx) // the server knows of a move before the node does
+	}
 	route, ok := f.awaitStop(ctx, dest)
 	switch {
+	case !ok && route.Node != dest.route.Node:
+		return unreachable(dest.target, err)
 	case !ok && errors.Is(err, errdefs.ErrConflict):
-		route.State = types.StatePausing // or it is already running again, and the next request succeeds
+		route.State, route.Cause = types.StatePausing, "" // or it is already running again, and the next request succeeds
 	case !ok:
 		return notFound(dest.target, err)
 	}
@@ -289,10 +296,20 @@ func (f *forwarder) sandboxEnded(ctx context.Context, dest destination, u failed
 		status: http.StatusBadGateway, cause: causeEnded, id: dest.id, port: dest.port, title: "Sandbox Ended",
 		message: notFoundSince("it ended while the request was open", route.Reason), err: u.err,
 	}
-	switch route.State { //nolint:exhaustive // all other states are final or unknown
-	case types.StatePausing, types.StatePaused, types.StateResuming:
+	switch route.Outlook() {
+	case types.OutlookRunning:
+		if route.Node != dest.route.Node {
+			return interrupted(dest.target, "the sandbox has moved to another node", u.err)
+		}
+		return interrupted(dest.target, "the connection to the sandbox was closed", u.err)
+	case types.OutlookInterrupted, types.OutlookUnreachable:
+		return interrupted(dest.target, withReason("the sandbox is "+route.Condition(), route.Reason), u.err)
+	case types.OutlookChanging, types.OutlookPaused:
+		if route.State == types.StateMigrating {
+			return interrupted(dest.target, "the sandbox is moving to another node", u.err)
+		}
 		fail.title, fail.message = "Sandbox Paused", notFoundSince("it was paused while the request was open", "")
-	default:
+	case types.OutlookEnded:
 	}
 	return fail
 }
@@ -301,23 +318,36 @@ func (f *forwarder) sandboxEnded(ctx context.Context, dest destination, u failed
 func (f *forwarder) finalRoute(ctx context.Context, dest destination, cut error) types.Route {
 	route, stopped := f.awaitStop(ctx, dest)
 	if !stopped && errors.Is(cut, errNodeDown) {
-		return types.Route{State: types.StateLost, Reason: nodeDownReason}
+		return lostWithNode()
 	}
 	return route
 }
 
-// awaitStop waits briefly for a route that shows why the sandbox no longer runs. It returns false if none arrives.
+// lostWithNode returns the route that the sandboxes of a down node will get.
+func lostWithNode() types.Route {
+	return types.Route{State: types.StateLost, Cause: types.CauseNodeDown, Reason: nodeDownReason}
+}
+
+// awaitStop waits briefly for a route that shows why the sandbox no longer runs. If none arrives, it returns the last one and false.
 func (f *forwarder) awaitStop(ctx context.Context, dest destination) (types.Route, bool) {
 	ctx, cancel := context.WithTimeout(ctx, stopReasonWait)
 	defer cancel()
+	last := dest.route
 	route, err := f.router.Route(ctx, dest.id)
 	for err == nil && route.State == types.StateRunning {
+		last = route
 		route, err = f.router.Await(ctx, dest.id, route)
 	}
-	return route, err == nil
+	switch {
+	case errors.Is(err, errdefs.ErrNotFound):
+		return types.Route{State: types.StateDeleted}, true
+	case err != nil:
+		return last, false
+	}
+	return route, true
 }
 
-// hasEnded reports whether a sandbox no longer runs.
+// hasEnded reports whether a sandbox no longer runs on the node that got the request.
 func (f *forwarder) hasEnded(ctx context.Context, dest destination) bool {
 	ctx, cancel := context.WithTimeout(ctx, routeLookupTimeout)
 	defer cancel()
@@ -325,5 +355,5 @@ func (f *forwarder) hasEnded(ctx context.Context, dest destination) bool {
 	if err != nil {
 		return errors.Is(err, errdefs.ErrNotFound)
 	}
-	return route.State != types.StateRunning
+	return route.State != types.StateRunning || route.Node != dest.route.Node
 }

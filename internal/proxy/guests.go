@@ -72,6 +72,8 @@ type openRequest interface {
 // guest is one sandbox. Its fields are guarded by guests.mu.
 type guest struct {
 	route types.Route // the newest route that a request has used, or that of a move since then
+	// interrupted means that maintenance has saved the sandbox, so that its requests outlast its node.
+	interrupted bool
 	conns
 	open map[openRequest]tokenHolders
 	// joined is when a request last started or finished.
@@ -118,10 +120,12 @@ func (g *guests) putLocked(dest destination, r openRequest, now time.Time) (conn
 	switch {
 	case gu == nil:
 		gu = &guest{route: dest.route, conns: g.newConns(dest.route, &activityClock{}), open: make(map[openRequest]tokenHolders)}
+		gu.interrupted = isSaved(dest.route)
 		g.byID[dest.id] = gu
 	case gu.route.Generation < dest.route.Generation:
 		stale = append(stale, gu.conns)
 		gu.route, gu.conns = dest.route, g.newConns(dest.route, gu.activity)
+		gu.interrupted = isSaved(dest.route)
 	}
 	gu.open[r] = dest.holders
 	gu.joined = now
@@ -168,6 +172,9 @@ func (g *guests) changed(r types.Route) {
 func (g *guests) release(r types.Route) {
 	g.mu.Lock()
 	gu := g.byID[r.ID]
+	if gu != nil {
+		gu.interrupted = isSaved(r)
+	}
 	moved := gu != nil && r.State == types.StateRunning && r.Node != gu.route.Node && r.Generation > gu.route.Generation
 	if gu == nil || r.State == types.StateRunning && !moved {
 		g.mu.Unlock()
@@ -182,12 +189,17 @@ func (g *guests) release(r types.Route) {
 	old.closeIdle()
 }
 
-// nodeDown aborts the open requests to the sandboxes of a node.
+// isSaved reports whether a sandbox is paused until its maintenance is over.
+func isSaved(r types.Route) bool {
+	return r.State == types.StatePaused && r.Outlook() == types.OutlookInterrupted
+}
+
+// nodeDown aborts the open requests to the sandboxes of a node. Those of saved sandboxes keep waiting.
 func (g *guests) nodeDown(node types.NodeID) {
 	var affected []*guest
 	g.mu.Lock()
 	for id, gu := range g.byID {
-		if gu.route.Node == node {
+		if gu.route.Node == node && !gu.interrupted {
 			affected = append(affected, gu)
 			delete(g.byID, id)
 		}

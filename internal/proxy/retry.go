@@ -41,7 +41,7 @@ func (f *forwarder) retry(ctx context.Context, dest destination, u failedAttempt
 		dest.until = time.Time{} // a request on an open connection waits as long
 		return dest, true, nil
 	case !known && refused && ctx.Err() == nil && !time.Now().Before(dest.until):
-		return dest, false, overdue(dest.target, types.StatePausing, u.err)
+		return dest, false, overdue(dest.target, types.Route{State: types.StatePausing}, u.err)
 	case !known && refused && ctx.Err() == nil:
 		return dest, true, nil // the node knew before the router, or the transition was canceled
 	case !known, !unsent && (!awaited(route) && route.State != types.StateRunning || pausedManually(route) && time.Since(dest.arrived) >= f.maxResumeAge):

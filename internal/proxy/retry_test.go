@@ -24,8 +24,8 @@ func TestMigrationBeforeResponse(t *testing.T) {
 	}{
 		{http.MethodGet, "", http.StatusTeapot},
 		{http.MethodDelete, "", http.StatusTeapot},
-		{http.MethodPost, "", http.StatusBadGateway},
-		{http.MethodPost, "body", http.StatusBadGateway},
+		{http.MethodPost, "", http.StatusServiceUnavailable},
+		{http.MethodPost, "body", http.StatusServiceUnavailable},
 	}
 	for _, tt := range tests {
 		t.Run(tt.method+" "+tt.body, func(t *testing.T) {
@@ -193,10 +193,7 @@ func TestNodeIsDownBeforeItsSandboxesAreLost(t *testing.T) {
 	out := send(client(t), r.request(t, http.MethodGet, "/", nil, toGuest("8000")...))
 	<-entered
 	r.proxy.NodeDown("aaaaaa")
-	want := wireFailure{string(testID), "The sandbox was not found: it ended while the request was open: its node is not responding", 0, http.StatusBadGateway}
-	if diff := cmp.Diff(want, failureOf(t, (<-out).body)); diff != "" {
-		t.Error(diff)
-	}
+	wantTemporary(t, (<-out).body, "its node is not responding")
 }
 
 // TestActivities checks the reported sandbox activity.

@@ -49,7 +49,7 @@ func (w *waits) await(ctx context.Context, dest destination) (destination, *fail
 		return dest, notServing(dest.target, dest.route)
 	}
 	if dest.until.IsZero() {
-		dest.until = time.Now().Add(w.timeout)
+		dest.until = time.Now().Add(w.limit(dest))
 	}
 	ctx, end, fail := w.begin(ctx, dest)
 	if fail != nil {
@@ -57,12 +57,13 @@ func (w *waits) await(ctx context.Context, dest destination) (destination, *fail
 	}
 	defer end()
 	for rejected := 0; awaited(dest.route); {
-		if needsWake(dest.route) {
+		wake := needsWake(dest)
+		if wake {
 			if fail := w.mayWake(ctx, dest); fail != nil {
 				return dest, fail
 			}
 		}
-		route, err := w.next(ctx, dest.route)
+		route, err := w.next(ctx, dest.route, wake)
 		if why, ok := errors.AsType[*resumeRejectedError](err); ok {
 			if rejected++; rejected == maxRejectedResumes {
 				return dest, notResumed(dest.target, why)
@@ -73,6 +74,14 @@ func (w *waits) await(ctx context.Context, dest destination) (destination, *fail
 		dest.route = route
 	}
 	return dest, notServing(dest.target, dest.route)
+}
+
+// limit returns how long a request waits. One for the agent waits longer for maintenance, because the SDKs do not repeat it.
+func (w *waits) limit(dest destination) time.Duration {
+	if dest.port == GuestAgentPort && dest.route.Interrupted {
+		return 2 * w.timeout
+	}
+	return w.timeout
 }
 
 // enter registers a request as open and returns its sandbox's connection pools.
@@ -100,18 +109,17 @@ func (f *forwarder) enter(ctx context.Context, dest destination, r openRequest) 
 
 // awaited reports whether a sandbox will run, either on its own or after an auto-resume.
 func awaited(r types.Route) bool {
-	switch r.State { //nolint:exhaustive // in all other states it runs already or never will
-	case types.StateCreating, types.StatePausing, types.StateResuming, types.StateMigrating:
-		return true
-	case types.StatePaused:
-		return r.AutoResume || r.Cause == types.CauseMove
-	default:
-	}
-	return false
+	o := r.Outlook()
+	return o == types.OutlookChanging || o == types.OutlookInterrupted || o == types.OutlookPaused && r.AutoResume
 }
 
 // needsWake reports whether a request resumes a sandbox, instead of waiting for it.
-func needsWake(r types.Route) bool { return r.State == types.StatePaused && r.AutoResume }
+func needsWake(dest destination) bool {
+	r := dest.route
+	return r.State == types.StatePaused && r.AutoResume && (r.Outlook() != types.OutlookInterrupted || !dest.isHealthCheck())
+}
+
+func (t *target) isHealthCheck() bool { return t.port == GuestAgentPort && t.path == "/health" }
 
 // maxRejectedResumes is how often a request tries to resume a sandbox. One conflict may come from a concurrent operation.
 const maxRejectedResumes = 3
@@ -119,13 +127,16 @@ const maxRejectedResumes = 3
 // resumeRejectedError is why a sandbox is still paused after an attempt to resume it.
 type resumeRejectedError struct{ error }
 
-// next waits for the sandbox's next state, resuming it if it is paused. With a resumeRejectedError, it also returns the sandbox's new
+// next waits for the sandbox's next state, resuming it if wake is set. With a resumeRejectedError, it also returns the sandbox's new
 // route.
-func (w *waits) next(ctx context.Context, seen types.Route) (types.Route, error) {
-	if !needsWake(seen) {
+func (w *waits) next(ctx context.Context, seen types.Route, wake bool) (types.Route, error) {
+	if !wake {
 		return w.router.Await(ctx, seen.ID, seen)
 	}
 	route, err := w.wake(ctx, seen.ID)
+	if errors.Is(err, errdefs.ErrUnavailable) && seen.Outlook() == types.OutlookInterrupted { // its host is rebooting
+		return w.router.Await(ctx, seen.ID, seen)
+	}
 	if errors.Is(err, errdefs.ErrConflict) || err == nil && route.State == types.StatePaused { // rejected permanently, or in transition
 		seen.AutoResume = false
 		now, lookupErr := w.router.Route(ctx, seen.ID)
@@ -176,16 +187,14 @@ func (w *waits) unserved(ctx context.Context, dest destination, err error) *fail
 			return unrouted(ctx, t, err)
 		}
 		if errors.Is(cause, errNodeDown) && !route.State.Ended() && route.State != types.StatePaused {
-			fail := unreachable(t, cause)
-			fail.message = "The sandbox cannot be reached: " + nodeDownReason
-			return fail
+			route = lostWithNode()
 		}
 		if fail := notServing(t, route); fail != nil {
 			return fail
 		}
 		return unreachable(t, cause)
 	case errors.Is(cause, errWaited):
-		return overdue(t, dest.route.State, cause)
+		return overdue(t, dest.route, cause)
 	case cause != nil:
 		return clientGone(t, err)
 	case errors.Is(err, errdefs.ErrExhausted):

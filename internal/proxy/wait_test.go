@@ -83,7 +83,7 @@ func TestWaitFailsIfNodeIsDown(t *testing.T) {
 	out := send(client(t), r.request(t, http.MethodGet, "/", nil, toGuest("8000")...))
 	r.awaitWaiting(t, 1)
 	r.proxy.NodeDown("aaaaaa")
-	want := wireFailure{string(testID), "The sandbox cannot be reached: its node is not responding", 0, http.StatusServiceUnavailable}
+	want := wireFailure{string(testID), "The sandbox cannot be reached now, but may return. It is lost (cause: node_down): its node is not responding", 0, http.StatusServiceUnavailable}
 	if diff := cmp.Diff(want, failureOf(t, (<-out).body)); diff != "" {
 		t.Error(diff)
 	}

@@ -10,6 +10,8 @@ type Route struct {
 	Cause Cause
 	// Reason explains the state. Users see it for failed and lost sandboxes.
 	Reason string
+	// Interrupted means that the server will resume or recover the sandbox.
+	Interrupted bool
 	// Generation increases with each change of the sandbox. Pooled connections of an earlier generation are not reused.
 	Generation int64
 	// Secure means that the guest agent requires a token.
@@ -24,9 +26,9 @@ type Route struct {
 	Agent string
 }
 
-// Differs reports whether r differs from seen in state, generation or node.
+// Differs reports whether r differs from seen in state, generation, node or outlook.
 func (r *Route) Differs(seen Route) bool {
-	return r.State != seen.State || r.Generation != seen.Generation || r.Node != seen.Node
+	return r.State != seen.State || r.Generation != seen.Generation || r.Node != seen.Node || r.Outlook() != seen.Outlook()
 }
 
 // Route returns the sandbox's route.
@@ -35,7 +37,7 @@ func (b *Sandbox) Route() Route {
 		ID: b.ID, Node: b.NodeID, State: b.State, Cause: b.Cause, Reason: b.Reason, Generation: b.Generation, Secure: b.Secure,
 		// A files-only checkpoint has no processes to serve the request. An engine that saves nothing else starts them again.
 		AutoResume: b.AutoResume && (b.PausedKind != CheckpointFiles || !b.Engine.SavesMemory()),
-		Ports:      b.Ports, Agent: b.AgentToken,
+		Ports:      b.Ports, Agent: b.AgentToken, Interrupted: b.Interrupted && !b.Damaged && !b.Gone(),
 	}
 }
 

@@ -10,7 +10,7 @@ func RouteToWire(r types.Route) *proxyv1.Route {
 	return &proxyv1.Route{
 		Id: string(r.ID), NodeId: string(r.Node), State: wireOfState[r.State], Reason: r.Reason, Generation: r.Generation,
 		Secure: r.Secure, AutoResume: r.AutoResume, Ports: PortsToWire(r.Ports), TrafficSum: []byte(r.Traffic), AccessSum: []byte(r.Access),
-		AgentToken: r.Agent, Cause: string(r.Cause),
+		AgentToken: r.Agent, Cause: string(r.Cause), Interrupted: r.Interrupted,
 	}
 }
 
@@ -20,6 +20,7 @@ func RouteFromWire(w *proxyv1.Route) types.Route {
 		ID: types.SandboxID(w.GetId()), Node: types.NodeID(w.GetNodeId()), State: stateOfWire[w.GetState()], Reason: w.GetReason(),
 		Generation: w.GetGeneration(), Secure: w.GetSecure(), AutoResume: w.GetAutoResume(), Ports: PortsFromWire(w.GetPorts()),
 		Traffic: types.TokenSum(w.GetTrafficSum()), Access: types.TokenSum(w.GetAccessSum()), Agent: w.GetAgentToken(), Cause: types.Cause(w.GetCause()),
+		Interrupted: w.GetInterrupted(),
 	}
 	if r.Cause == "" {
 		r.Cause = types.LegacyCause(r.State, r.Reason)

@@ -52,20 +52,51 @@ func (c *Cluster) Resolve(ctx context.Context, id types.SandboxID) (Handle, erro
 	return Handle{Sandbox: box, Agent: agent}, err
 }
 
-// ResolveSteady is Resolve, but also waits for the end of a pause that is part of a move or a restart of the sandbox.
+// ResolveSteady is Resolve, but also waits while maintenance interrupts the sandbox.
 func (c *Cluster) ResolveSteady(ctx context.Context, id types.SandboxID) (Handle, error) {
 	wait, cancel := context.WithTimeout(ctx, c.Limits.CreateDeadline)
 	defer cancel()
 	for {
-		h, err := c.Resolve(wait, id)
-		passing := h.Sandbox.State != types.StateRunning && (h.Sandbox.Cause == types.CauseMove || h.Sandbox.Cause == types.CauseRestart)
-		if err != nil || !passing || isAutomatic(ctx) {
-			return h, err
+		box, err := c.Live(wait, id)
+		if err != nil {
+			return Handle{}, err
+		}
+		if box.Outlook() != types.OutlookInterrupted || isAutomatic(ctx) {
+			h, err := c.Resolve(wait, id)
+			if err != nil || h.Sandbox.Outlook() != types.OutlookInterrupted || isAutomatic(ctx) {
+				return h, err
+			}
 		}
 		if !retry.Wait(wait, pollInterval) {
-			return h, errdefs.Unavailablef("sandbox %s is paused for a %s; retry later", id, h.Sandbox.Cause)
+			return Handle{}, StillInterrupted(&box)
 		}
 	}
+}
+
+// WhileSteady calls change with the result of ResolveSteady. It repeats a call that has conflicted with the start of maintenance.
+func (c *Cluster) WhileSteady(ctx context.Context, id types.SandboxID, change func(Handle) error) error {
+	for repeated := false; ; repeated = true {
+		h, err := c.ResolveSteady(ctx, id)
+		if err != nil {
+			return err
+		}
+		if err = change(h); !errors.Is(err, errdefs.ErrConflict) || isAutomatic(ctx) {
+			return err
+		}
+		box, _ := c.Index.Get(id) // Command has refreshed it
+		if box.Outlook() != types.OutlookInterrupted {
+			return err
+		}
+		if repeated {
+			return StillInterrupted(&box)
+		}
+	}
+}
+
+// StillInterrupted returns the error for a call that has waited too long for the end of maintenance.
+func StillInterrupted(box *types.Sandbox) error {
+	route := box.Route()
+	return errdefs.Unavailablef("sandbox %s is %s, and will run again; retry later", box.ID, route.Condition())
 }
 
 // awaitArrival returns a sandbox once it is not being moved. Errors: ErrNotFound, ErrUnavailable.

@@ -190,7 +190,7 @@ func (c *Cluster) Live(ctx context.Context, id types.SandboxID) (types.Sandbox, 
 	if box.State == types.StateLost && (c.Nodes.IsDown(box.NodeID) || c.Index.mayReturn(id)) {
 		return types.Sandbox{}, c.nodeDownError(box)
 	}
-	if box.Recoverable() && box.Interrupted {
+	if box.Recoverable() && box.Outlook() == types.OutlookUnreachable {
 		return types.Sandbox{}, c.recovering(id, box.NodeID)
 	}
 	if box.Recoverable() {

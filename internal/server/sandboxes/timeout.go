@@ -30,15 +30,21 @@ func (c *Manager) setTimeout(ctx context.Context, id types.SandboxID, timeout ti
 			return types.Sandbox{}, err
 		}
 	}
-	h, err := c.cluster.ResolveSteady(ctx, id)
-	if err != nil {
-		return types.Sandbox{}, err
-	}
+	var box types.Sandbox
+	err := c.cluster.WhileSteady(ctx, id, func(h cluster.Handle) (err error) {
+		box, err = c.sendTimeout(ctx, h, timeout, extend)
+		return err
+	})
+	return box, err
+}
+
+func (c *Manager) sendTimeout(ctx context.Context, h cluster.Handle, timeout time.Duration, extend bool) (types.Sandbox, error) {
+	id := h.Sandbox.ID
 	if h.Sandbox.State == types.StatePaused {
 		return types.Sandbox{}, errdefs.Conflictf("sandbox %s is paused and has no timeout until it is resumed; connect to it with a timeout instead", id)
 	}
 	var resp *agentv1.SetTimeoutResponse
-	err = c.cluster.ShortCommand(ctx, &h, func(ctx context.Context) (err error) {
+	err := c.cluster.ShortCommand(ctx, &h, func(ctx context.Context) (err error) {
 		resp, err = h.Agent.SetTimeout(ctx, &agentv1.SetTimeoutRequest{
 			Id: string(id), Timeout: wire.TimeoutToWire(timeout), ExtendOnly: extend,
 		})

@@ -68,6 +68,13 @@ func (c *Manager) tryWake(ctx context.Context, box types.Sandbox) (route types.R
 		return types.Route{}, err != nil, err
 	}
 	if !box.Route().AutoResume && !box.AwaitsMemory() {
+		if box.Outlook() == types.OutlookInterrupted {
+			_, err := c.routing.Await(ctx, box.ID, box.Route())
+			if ctx.Err() != nil {
+				err = cluster.StillInterrupted(&box)
+			}
+			return types.Route{}, err != nil, err
+		}
 		return types.Route{}, true, errdefs.Conflictf("sandbox %s is %s and cannot be resumed by a request: connect to it to resume it, with the SDK or `cloister sandbox resume`", box.ID, box.State)
 	}
 	h, err := c.cluster.Resolve(ctx, box.ID)

@@ -198,7 +198,9 @@ type Route struct {
 	// The guest agent's token, if it differs from the access token.
 	AgentToken string `protobuf:"bytes,12,opt,name=agent_token,json=agentToken,proto3" json:"agent_token,omitempty"`
 	// Why the sandbox does not execute. Releases before 0.5 omit it.
-	Cause         string `protobuf:"bytes,13,opt,name=cause,proto3" json:"cause,omitempty"`
+	Cause string `protobuf:"bytes,13,opt,name=cause,proto3" json:"cause,omitempty"`
+	// The server will resume or recover the sandbox. Releases before 0.6 omit it.
+	Interrupted   bool `protobuf:"varint,14,opt,name=interrupted,proto3" json:"interrupted,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -322,6 +324,13 @@ func (x *Route) GetCause() string {
 		return x.Cause
 	}
 	return ""
+}
+
+func (x *Route) GetInterrupted() bool {
+	if x != nil {
+		return x.Interrupted
+	}
+	return false
 }
 
 // Node describes how to reach a node.
@@ -1442,7 +1451,7 @@ const file_proxy_v1_proxy_proto_rawDesc = "" +
 	"\aversion\x18\x02 \x01(\x03R\aversion\x12\x1a\n" +
 	"\bsnapshot\x18\x03 \x01(\bR\bsnapshot\x12'\n" +
 	"\x06routes\x18\x04 \x03(\v2\x0f.proxy.v1.RouteR\x06routes\x12$\n" +
-	"\x05nodes\x18\x05 \x03(\v2\x0e.proxy.v1.NodeR\x05nodes\"\xfa\x02\n" +
+	"\x05nodes\x18\x05 \x03(\v2\x0e.proxy.v1.NodeR\x05nodes\"\x9c\x03\n" +
 	"\x05Route\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x17\n" +
 	"\anode_id\x18\x02 \x01(\tR\x06nodeId\x12%\n" +
@@ -1463,7 +1472,8 @@ const file_proxy_v1_proxy_proto_rawDesc = "" +
 	"access_sum\x18\v \x01(\fR\taccessSum\x12\x1f\n" +
 	"\vagent_token\x18\f \x01(\tR\n" +
 	"agentToken\x12\x14\n" +
-	"\x05cause\x18\r \x01(\tR\x05cause\"r\n" +
+	"\x05cause\x18\r \x01(\tR\x05cause\x12 \n" +
+	"\vinterrupted\x18\x0e \x01(\bR\vinterrupted\"r\n" +
 	"\x04Node\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x18\n" +
 	"\aaddress\x18\x02 \x01(\tR\aaddress\x12\x12\n" +
