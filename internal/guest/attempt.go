@@ -50,7 +50,8 @@ func (s *Server) withAttempt(next http.Handler) http.Handler {
 			return
 		}
 		age, err := strconv.ParseUint(r.Header.Get(resume.AgeHeader), 10, 32)
-		if again && s.calls.find(id) == nil && (err != nil || !s.calls.remembers(time.Now().Add(-time.Duration(age)*time.Millisecond))) {
+		mayRun := err == nil && (onlyReads(r.Method, r.URL.Path) || s.calls.remembers(time.Now().Add(-time.Duration(age)*time.Millisecond)))
+		if again && !mayRun && s.calls.find(id) == nil {
 			writeError(w, callGone())
 			return
 		}
@@ -61,6 +62,11 @@ func (s *Server) withAttempt(next http.Handler) http.Handler {
 		}
 		next.ServeHTTP(w, r)
 	})
+}
+
+// onlyReads reports whether a call can run any number of times.
+func onlyReads(method, urlPath string) bool {
+	return method == http.MethodGet || slices.Contains([]string{"List", "ListDir", "Stat"}, path.Base(urlPath))
 }
 
 // wholeBody aborts a request whose body is truncated.
@@ -116,7 +122,7 @@ func parseOffset(header string) (int64, error) {
 func (s *Server) runOnce(next connect.UnaryFunc) connect.UnaryFunc {
 	return func(ctx context.Context, req connect.AnyRequest) (connect.AnyResponse, error) {
 		a := attemptOf(ctx)
-		if a == nil || slices.Contains([]string{"List", "ListDir", "Stat"}, path.Base(req.Spec().Procedure)) { // which only read
+		if a == nil || onlyReads(http.MethodPost, req.Spec().Procedure) {
 			return next(ctx, req)
 		}
 		c, err := s.calls.once(ctx, a.id, func(ctx context.Context) (any, error) { return next(ctx, req) })

@@ -13,6 +13,8 @@ type calls struct {
 	queue []*call // in the order in which they are considered for eviction
 	// horizon is the time since which no call has been forgotten.
 	horizon time.Time
+	// hostTime is the node's clock at syncedAt.
+	hostTime, syncedAt time.Time
 }
 
 // call is one call, which outlives the connections of its attempts.
@@ -66,6 +68,17 @@ func (t *calls) remembers(sent time.Time) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return sent.After(t.horizon)
+}
+
+// syncClock moves the horizon back by the time for which the sandbox has not run. A call's age includes that time, but the guest's
+// monotonic clock does not.
+func (t *calls) syncClock(host time.Time) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if paused := host.Sub(t.hostTime) - time.Since(t.syncedAt); !t.hostTime.IsZero() && paused > 0 {
+		t.horizon = t.horizon.Add(-paused)
+	}
+	t.hostTime, t.syncedAt = host, time.Now()
 }
 
 // once runs do for the first attempt of a call, and waits for its result for the others. A broken connection does not cancel do.

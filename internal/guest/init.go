@@ -79,6 +79,9 @@ func (s *Server) postInit(w http.ResponseWriter, r *http.Request) {
 	if before != "" && req.SandboxID != "" && req.SandboxID != before {
 		s.resetHistory()
 	}
+	if host, err := time.Parse(time.RFC3339Nano, req.Timestamp); err == nil {
+		s.calls.syncClock(host)
+	}
 	if !req.KeepStreams && s.cfg.Identity.ID == "" { // a VM gets only the time
 		s.calls.reset()
 	}
