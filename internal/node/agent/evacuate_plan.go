@@ -40,7 +40,7 @@ type saveRun struct {
 	saved   Saved
 }
 
-func saveSlots() int { return max(4, runtime.GOMAXPROCS(0)) }
+func saveSlots() int { return max(saveplan.MinSlots, runtime.GOMAXPROCS(0)) }
 
 // saveAll pauses the running sandboxes and shuts down the VMs, by the deadline of ctx. If ctx is canceled instead, no sandbox loses its memory.
 func (ev *evacuator) saveAll(ctx context.Context, cause types.Cause) Saved {

@@ -12,6 +12,8 @@ type round struct {
 	free, reserved int64
 	// slotsTaken counts the first pass's saves, without stragglers.
 	slotsTaken int
+	// inFlight are the bytes of the saves that take a slot, in either pass.
+	inFlight int64
 	// unsaved are the files of the jobs whose first save has not started.
 	unsaved backlog
 	// largest is the largest save that may follow.
@@ -25,6 +27,10 @@ func (p *Plan) dispatch(now time.Time) {
 		r.reserved += j.reserved
 		if j.phase == savesFiles && now.Sub(j.since) < patience {
 			r.slotsTaken++
+			r.inFlight += j.reserved
+		}
+		if j.phase == savesMemory {
+			r.inFlight += j.reserved
 		}
 		if j.phase < savesFiles {
 			r.unsaved.add(j.size)
@@ -48,15 +54,24 @@ func (r *round) start(j *Job, next phase, bytes int64, g Grant) {
 	r.count[j.phase]--
 	r.count[next]++
 	j.phase, j.since, j.reserved = next, r.now, bytes
-	r.free, r.reserved = r.free-bytes, r.reserved+bytes
+	r.free, r.reserved, r.inFlight = r.free-bytes, r.reserved+bytes, r.inFlight+bytes
 	g.Reserved = r.reserved
 	j.grant <- g
+}
+
+// hasSlot reports whether a save of the given size may join those that have taken slots.
+func (r *round) hasSlot(taken int, bytes int64) bool {
+	if taken >= r.limits.Slots || taken < MinSlots {
+		return taken < r.limits.Slots
+	}
+	window, elapsed := r.limits.MemoryBy.Sub(r.startedAt)/windowShare, max(r.now.Sub(r.passBegan), gatherTime)
+	return float64(r.inFlight+bytes) <= float64(r.written)/elapsed.Seconds()*window.Seconds()
 }
 
 // grantFiles starts saves of the first pass. The memory's saves never take their slots.
 func (r *round) grantFiles() {
 	for _, j := range r.jobs {
-		if j.phase != awaitsFiles || r.slotsTaken >= r.limits.Slots {
+		if j.phase != awaitsFiles || !r.hasSlot(r.slotsTaken, j.size.files()) {
 			continue
 		}
 		switch s := j.size; {
@@ -91,6 +106,9 @@ func (r *round) memoryFits(s Size) bool {
 
 // grantMemory starts saves of the second pass.
 func (r *round) grantMemory() {
+	if !r.secondPass && r.count[awaitsMemory] > 0 {
+		r.secondPass, r.written, r.passBegan = true, 0, r.now
+	}
 	var largest *Job
 	blocked := false
 	for _, j := range r.byMemory {
@@ -98,7 +116,7 @@ func (r *round) grantMemory() {
 		case j.phase != awaitsMemory:
 		case !r.now.Before(r.limits.MemoryBy):
 			r.start(j, savesMemory, 0, Grant{NoMemory: ErrNoTime})
-		case !blocked && r.count[savesMemory] < r.limits.Slots && r.memoryFits(j.size):
+		case !blocked && r.hasSlot(r.count[savesMemory], j.size.total()) && r.memoryFits(j.size):
 			r.start(j, savesMemory, j.size.total(), Grant{})
 		default:
 			blocked, largest = true, j

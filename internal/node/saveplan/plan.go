@@ -26,11 +26,15 @@ const (
 	gatherTime = 100 * time.Millisecond
 	// A job that has taken one in stragglerShare parts of the time no longer delays others.
 	stragglerShare = 5
+	// MinSlots saves always run concurrently. More do if the disk can finish them all in one of windowShare parts of the time. Otherwise
+	// they would advance together, and miss the deadline together.
+	MinSlots    = 4
+	windowShare = 20
 )
 
 // Limits are the resources of a Plan.
 type Limits struct {
-	// Slots is the number of concurrent saves.
+	// Slots is the maximum number of concurrent saves.
 	Slots int
 	// MemoryBy is when the saves of memory must end.
 	MemoryBy time.Time
@@ -78,6 +82,11 @@ type Plan struct {
 	jobs, byMemory []*Job
 	// events has room for all that the jobs can send.
 	events chan event
+	// written are the bytes of the saves that have ended since the current pass began.
+	written   int64
+	passBegan time.Time
+	// secondPass is set by the first save of the second pass. The first pass may only have cloned files, so its speed does not count.
+	secondPass bool
 }
 
 type event struct {
@@ -87,7 +96,7 @@ type event struct {
 
 // New returns a plan, and its job for each size.
 func New(sizes []Size, limits Limits) (*Plan, []*Job) {
-	p := &Plan{limits: limits, startedAt: time.Now(), events: make(chan event, 3*len(sizes))}
+	p := &Plan{limits: limits, startedAt: time.Now(), passBegan: time.Now(), events: make(chan event, 3*len(sizes))}
 	jobs := make([]*Job, len(sizes))
 	for i, size := range sizes {
 		jobs[i] = &Job{plan: p, size: size, grant: make(chan Grant, 2)}
@@ -126,6 +135,7 @@ func (p *Plan) Run() {
 	for left := len(p.jobs); left > 0; {
 		select {
 		case e := <-p.events:
+			p.written += e.job.reserved
 			if e.job.phase, e.job.reserved = e.phase, 0; e.phase == done {
 				left--
 			}
