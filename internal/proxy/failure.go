@@ -13,8 +13,11 @@ import (
 	"strconv"
 	"strings"
 
+	"connectrpc.com/connect"
+
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
+	"github.com/cloister-dev/cloister/internal/rpc/resume"
 )
 
 // cause classifies failures for metrics and logs.
@@ -52,9 +55,9 @@ type failure struct {
 	title   string // of the HTML page; defaults to the status text
 	// location turns the response into a redirect.
 	location string
-	// inStream answers a Connect stream with an end-of-stream error, because its clients ignore the body of an error status.
-	inStream bool
-	err      error // for the log
+	// streamCode, if set, answers a Connect stream with an end-of-stream error, because its clients ignore the body of an error status.
+	streamCode connect.Code
+	err        error // for the log
 }
 
 func badRequest(err error) *failure {
@@ -119,7 +122,7 @@ func tooMany(t target) *failure {
 func overdue(t target, r types.Route, err error) *failure {
 	return &failure{
 		status: http.StatusServiceUnavailable, cause: causeTransitioning, id: t.id, port: t.port, title: "Sandbox In Transition",
-		message: fmt.Sprintf("The sandbox is still %s. Try again in a moment.", r.Condition()), err: err,
+		message: fmt.Sprintf("The sandbox is still %s. Try again in a moment.", r.Condition()), streamCode: connect.CodeUnavailable, err: err,
 	}
 }
 
@@ -157,7 +160,7 @@ func notServing(t target, r types.Route) *failure {
 	switch outlook := r.Outlook(); {
 	case r.Frozen():
 		f.status, f.cause, f.title = http.StatusServiceUnavailable, causeExhausted, "Sandbox Frozen"
-		f.inStream = true
+		f.streamCode = connect.CodeFailedPrecondition
 		f.message = "The sandbox is " + r.Reason + ". It continues when the node has enough."
 	case outlook == types.OutlookRunning:
 		return nil
@@ -168,6 +171,7 @@ func notServing(t target, r types.Route) *failure {
 		return overdue(t, r, nil)
 	case outlook == types.OutlookUnreachable:
 		if f = unreachable(t, nil); r.Cause != "" {
+			f.streamCode = connect.CodeUnavailable
 			f.message = withReason("The sandbox cannot be reached now, but may return. It is "+r.Condition(), r.Reason)
 		}
 	case r.State == types.StateDeleted:
@@ -186,7 +190,7 @@ func notServing(t target, r types.Route) *failure {
 func interrupted(t target, why string, err error) *failure {
 	return &failure{
 		status: http.StatusServiceUnavailable, cause: causeTransitioning, id: t.id, port: t.port, title: "Request Interrupted",
-		message: "The request was interrupted, and may have taken effect: " + why + ".", err: err,
+		message: "The request was interrupted, and may have taken effect: " + why + ".", streamCode: connect.CodeUnavailable, err: err,
 	}
 }
 
@@ -231,9 +235,9 @@ func (f *failure) write(w http.ResponseWriter, r *http.Request) {
 		w.WriteHeader(http.StatusNoContent)
 		return
 	}
-	if kind := r.Header.Get("Content-Type"); f.inStream && (kind == "application/connect+json" || kind == "application/connect+proto") {
-		h.Set("Content-Type", kind)
-		_, _ = w.Write(endOfStream(f.message)) // a disconnected client needs no response
+	if f.endsStream(r.Header) {
+		h.Set("Content-Type", r.Header.Get("Content-Type"))
+		_, _ = w.Write(endOfStream(f.streamCode, f.message)) // a disconnected client needs no response
 		return
 	}
 	if f.location != "" {
@@ -251,10 +255,16 @@ func (f *failure) write(w http.ResponseWriter, r *http.Request) {
 	_, _ = w.Write(body) //nolint:gosec // escaped by the template or by JSON; a disconnected client needs no response
 }
 
+// endsStream reports whether the failure is sent within a Connect stream. A client that continues its own calls needs the status 503.
+func (f *failure) endsStream(h http.Header) bool {
+	kind, repeats := h.Get("Content-Type"), f.streamCode == connect.CodeUnavailable && h.Get(resume.CallHeader) != ""
+	return f.streamCode != 0 && !repeats && (kind == "application/connect+json" || kind == "application/connect+proto")
+}
+
 // endOfStream returns the last message of a failed Connect stream. See https://connectrpc.com/docs/protocol#error-end-stream.
-func endOfStream(message string) []byte {
+func endOfStream(code connect.Code, message string) []byte {
 	const endFlag = 2
-	raw, _ := json.Marshal(map[string]map[string]string{"error": {"code": "failed_precondition", "message": message}}) // strings never fail
+	raw, _ := json.Marshal(map[string]map[string]string{"error": {"code": code.String(), "message": message}}) // strings never fail
 	return append(binary.BigEndian.AppendUint32([]byte{endFlag}, uint32(len(raw))), raw...)                            //nolint:gosec // a short text
 }
 

@@ -272,8 +272,10 @@ func dialFailure(t target, err error) *failure {
 
 // nodeLacks returns the failure for a stale route: the sandbox has left the node, or is being paused or resumed there.
 func (f *forwarder) nodeLacks(ctx context.Context, dest destination, err error) *failure {
-	if f.waits.sync != nil {
-		f.waits.sync(ctx) // the server knows of a move before the node does
+	if f.waits.sync != nil { // the server knows of a move before the node does
+		brief, cancel := context.WithTimeout(ctx, routeLookupTimeout)
+		f.waits.sync(brief)
+		cancel()
 	}
 	route, ok := f.awaitStop(ctx, dest)
 	switch {

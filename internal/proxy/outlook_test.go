@@ -7,8 +7,11 @@ import (
 	"testing"
 	"time"
 
+	"connectrpc.com/connect"
+
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
+	"github.com/cloister-dev/cloister/internal/rpc/gen/envd/process"
 )
 
 func interruptedBy(cause types.Cause) types.Route {
@@ -94,5 +97,20 @@ func TestStreamOutlastsALongReboot(t *testing.T) {
 	startCommand(t, c, "touch go").rest()
 	if got := s.rest(); got != "a\nexit 0" {
 		t.Errorf("got %q, %v", got, s.Err())
+	}
+}
+
+func TestNewCommandGetsTheCause(t *testing.T) {
+	for _, route := range []types.Route{interruptedBy(types.CauseShutdown), lostWithNode()} {
+		r := newRig(t, func(c *Config) { c.WaitTimeout = 20 * time.Millisecond })
+		r.set(testID, route)
+		s, err := r.processes(t, "SDK").Start(t.Context(), &process.StartRequest{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if s.Receive(); connect.CodeOf(s.Err()) != connect.CodeUnavailable || !strings.Contains(s.Err().Error(), string(route.Cause)) {
+			t.Errorf("got %v, want the cause %s", s.Err(), route.Cause)
+		}
+		_ = s.Close()
 	}
 }

@@ -47,7 +47,7 @@ func TestClusterLoss(t *testing.T) {
 			began := time.Now()
 			_, err := ask(ctx, proxy, runs.ID, "/ok")
 			t.Logf("response after %s: status %d", time.Since(began), statusOf(err))
-			return statusOf(err) == http.StatusBadGateway
+			return statusOf(err) == http.StatusServiceUnavailable && strings.Contains(err.Error(), "node_down")
 		})
 	})
 	t.Run("recovered", func(t *testing.T) {
