@@ -15,7 +15,7 @@ import (
 )
 
 const (
-	// A registry that rejects limitTries requests without naming a delay is left alone for defaultLimit.
+	// A registry that rejects limitTries requests in a row without naming a delay is left alone for defaultLimit.
 	limitTries   = 6
 	defaultLimit = time.Minute
 	// maxLimit is the longest Retry-After that is believed.
@@ -32,6 +32,10 @@ type limitKey struct {
 type rateLimit struct {
 	until time.Time
 	final bool
+	// refusals counts the delays since the last success.
+	refusals int
+	// turn has capacity 1. Requests that have waited hold it while they are sent, so that they do not all hit the limit again.
+	turn chan struct{}
 }
 
 // rateLimits lets all pulls of a store obey a limit that one of them has met.
@@ -46,14 +50,40 @@ func (l *rateLimits) get(k limitKey) rateLimit {
 	return l.byKey[k]
 }
 
-func (l *rateLimits) set(k limitKey, limit rateLimit) {
+// refused records a refusal. named means that the registry has specified the delay.
+func (l *rateLimits) refused(k limitKey, delay time.Duration, named bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.byKey == nil {
 		l.byKey = map[limitKey]rateLimit{}
 	}
-	maps.DeleteFunc(l.byKey, func(_ limitKey, old rateLimit) bool { return time.Now().After(old.until) })
-	if limit.until.After(l.byKey[k].until) {
+	now := time.Now()
+	maps.DeleteFunc(l.byKey, func(_ limitKey, old rateLimit) bool {
+		return now.After(old.until) && (old.final || now.Sub(old.until) > defaultLimit)
+	})
+	limit, known := l.byKey[k]
+	if !known {
+		limit.turn = make(chan struct{}, 1)
+	}
+	if !now.Before(limit.until) { // otherwise the request was sent before the current delay began
+		limit.refusals++
+		if limit.final = !named && limit.refusals >= limitTries; limit.final {
+			delay = defaultLimit
+		}
+		delay = max(delay, retryDelay(limit.refusals+1))
+	}
+	if until := now.Add(delay); until.After(limit.until) {
+		limit.until = until
+	}
+	l.byKey[k] = limit
+}
+
+// passed records that the registry has accepted a request.
+func (l *rateLimits) passed(k limitKey) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if limit, known := l.byKey[k]; known {
+		limit.refusals = 0
 		l.byKey[k] = limit
 	}
 }
@@ -65,19 +95,19 @@ func (r *retrier) limitKey(req *http.Request) limitKey {
 }
 
 // recordLimit reports whether a response requests a delay, and records it.
-func (r *retrier) recordLimit(req *http.Request, resp *http.Response, failures int) bool {
+func (r *retrier) recordLimit(req *http.Request, resp *http.Response) bool {
 	if resp == nil {
+		return false
+	}
+	if !isTransient(resp, nil, true) {
+		r.limits.passed(r.limitKey(req))
 		return false
 	}
 	delay, named := retryAfter(resp.Header)
 	if !named && resp.StatusCode != http.StatusTooManyRequests {
 		return false
 	}
-	final := !named && failures+1 >= limitTries
-	if final {
-		delay = defaultLimit
-	}
-	r.limits.set(r.limitKey(req), rateLimit{time.Now().Add(max(delay, retryDelay(failures+2))), final})
+	r.limits.refused(r.limitKey(req), delay, named)
 	return true
 }
 
@@ -94,23 +124,45 @@ func retryAfter(h http.Header) (time.Duration, bool) {
 	return min(max(at.Sub(now), 0), maxLimit), err == nil
 }
 
-// awaitLimit waits until a request may be sent. If that is after the deadline, it fails the pull with ErrExhausted and a RetryAfter.
-func (r *retrier) awaitLimit(req *http.Request, deadline time.Time) error {
-	limit, host := r.limits.get(r.limitKey(req)), r.repository.RegistryStr()
-	left := time.Until(limit.until)
-	if left <= 0 {
-		return nil
+// awaitLimit waits until a request may be sent. The caller calls release once it has recorded the response. If the wait would pass the
+// deadline, awaitLimit fails the pull with ErrExhausted and a RetryAfter.
+func (r *retrier) awaitLimit(req *http.Request, deadline time.Time) (release func(), err error) {
+	ctx, key := req.Context(), r.limitKey(req)
+	limit := r.limits.get(key)
+	if !time.Now().Before(limit.until) {
+		return func() {}, nil
 	}
-	shown := max(time.Second, left.Round(time.Second))
-	if limit.final || limit.until.After(deadline) {
-		advice := "name a mirror in the setting registry-mirrors"
-		if r.spec.Username == "" {
-			advice = "log in with `cloister secret create NAME --registry " + host + " --username USER`, or " + advice
+	r.reportLimit(limit, deadline)
+	turn := limit.turn
+	select {
+	case turn <- struct{}{}:
+	case <-ctx.Done():
+		return nil, context.Cause(ctx)
+	}
+	for ctx.Err() == nil {
+		current := r.limits.get(key)
+		if !time.Now().Before(current.until) {
+			return func() { <-turn }, nil
 		}
-		r.fail(errdefs.WithRetryAfter(shown, errdefs.Exhaustedf("registry %s limits the rate of pulls; retry in %v, or %s", host, shown, advice)))
-	} else {
-		r.spec.notify(fmt.Sprintf("registry %s limits the rate of pulls; waiting %v", host, shown))
+		if current.final || current.until.After(deadline) {
+			r.reportLimit(current, deadline)
+		}
+		retry.Wait(ctx, time.Until(current.until))
 	}
-	retry.Wait(req.Context(), left)
-	return context.Cause(req.Context())
+	<-turn
+	return nil, context.Cause(ctx)
+}
+
+// reportLimit announces a wait, or fails the pull if it cannot wait.
+func (r *retrier) reportLimit(limit rateLimit, deadline time.Time) {
+	host, shown := r.repository.RegistryStr(), max(time.Second, time.Until(limit.until).Round(time.Second))
+	if !limit.final && !limit.until.After(deadline) {
+		r.spec.notify(fmt.Sprintf("registry %s limits the rate of pulls; waiting %v", host, shown))
+		return
+	}
+	advice := "name a mirror in the setting registry-mirrors"
+	if r.spec.Username == "" {
+		advice = "log in with `cloister secret create NAME --registry " + host + " --username USER`, or " + advice
+	}
+	r.fail(errdefs.WithRetryAfter(shown, errdefs.Exhaustedf("registry %s limits the rate of pulls; retry in %v, or %s", host, shown, advice)))
 }

@@ -80,14 +80,17 @@ func (r *retrier) send(req *http.Request) (*http.Response, error) {
 	ctx, deadline := req.Context(), time.Now().Add(r.spec.maxWait)
 	tries := cmp.Or(map[string]int{"manifests": manifestTries, "blobs": blobTries}[resourceOf(req)], contactTries)
 	for failures := 0; ; failures++ {
-		if err := r.awaitLimit(req, deadline); err != nil {
+		release, err := r.awaitLimit(req, deadline)
+		if err != nil {
 			return nil, err
 		}
 		resp, err := r.sendOnce(req)
+		limited := r.recordLimit(req, resp)
+		release()
 		if ctx.Err() != nil || !isTransient(resp, err, tries > contactTries) {
 			return resp, err
 		}
-		delay, limited := retryDelay(failures), r.recordLimit(req, resp, failures)
+		delay := retryDelay(failures)
 		if !limited && (failures+1 >= tries || time.Until(deadline) < delay) {
 			return resp, err
 		}

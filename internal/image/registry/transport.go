@@ -33,6 +33,8 @@ func (c *Client) newWatch(ctx context.Context, host string, by Restrictions) (co
 		Proxy:       envproxy.For,
 		DialContext: (&net.Dialer{Timeout: timeout}).DialContext, TLSHandshakeTimeout: timeout,
 		ResponseHeaderTimeout: stallTimeout, ForceAttemptHTTP2: true, IdleConnTimeout: stallTimeout,
+		// A stall cancels only its stream. Pings close a silent connection before that, so that the retry gets a new one.
+		HTTP2: &http.HTTP2Config{SendPingTimeout: stallTimeout / 3, PingTimeout: stallTimeout / 2},
 	}
 	if by.Restricted {
 		c.cfg.Outbound.Guard(t, timeout)

@@ -75,6 +75,7 @@ const (
 // newClient returns an HTTP client that enforces rules, if they are not nil. It does not follow redirects, which count as rejections.
 func newClient(rules *safedial.Rules) *http.Client {
 	t := &http.Transport{Proxy: envproxy.For, MaxIdleConnsPerHost: 1, IdleConnTimeout: time.Minute, TLSHandshakeTimeout: requestTimeout, ForceAttemptHTTP2: true}
+	t.HTTP2 = &http.HTTP2Config{SendPingTimeout: requestTimeout} // without pings, retries would reuse a silent connection
 	if rules != nil {
 		rules.Guard(t, requestTimeout)
 	}
