@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net/netip"
+	"os"
 	"regexp"
 	"strings"
 
@@ -174,13 +175,23 @@ func checkResolvers(_ context.Context, s Settings) []Finding {
 	if s.Resolvers == nil {
 		return nil
 	}
-	return []Finding{evalResolvers(s.Resolvers())}
+	vendor, _ := os.ReadFile("/sys/class/dmi/id/sys_vendor") // some hosts have no DMI
+	return []Finding{evalResolvers(s.Resolvers(), strings.TrimSpace(string(vendor)))}
 }
 
-func evalResolvers(addrs []netip.Addr) Finding {
+// isVPCResolver reports whether an address can be that of Amazon's resolver: a fixed one, or the third of a VPC, which has at least 16.
+func isVPCResolver(a netip.Addr) bool {
+	return a.Is4() && (a == netip.AddrFrom4([4]byte{169, 254, 169, 253}) || a.IsPrivate() && a.As4()[3]%16 == 2)
+}
+
+func evalResolvers(addrs []netip.Addr, vendor string) Finding {
 	const check = "name servers"
 	if len(addrs) == 0 {
 		return warn(check, "the host's resolv.conf lists no DNS server that sandboxes can reach (they use IPv4 and cannot connect to the host)", "set resolvers to a reachable DNS server, such as 1.1.1.1")
+	}
+	if vendor == "Amazon EC2" && isVPCResolver(addrs[0]) {
+		return warn(check, "the host and all its sandboxes share Amazon's limit of 1,024 DNS packets per second at "+addrs[0].String(),
+			"run a caching DNS server on another host, and set resolvers to its address")
 	}
 	names := make([]string, 0, len(addrs))
 	for _, a := range addrs {

@@ -341,8 +341,9 @@ func TestEvalNetwork(t *testing.T) {
 		"range taken":      {evalRange(guests, []Overlap{{"interface", "docker0 overlaps", "choose"}}, nil)[0], want{LevelFail, "docker0"}},
 		"route":            {evalRange(guests, []Overlap{{"route", "10.0.0.0/8 overlaps", "choose"}}, nil)[0], want{LevelWarn, "choose"}},
 		"range unknown":    {evalRange(guests, nil, unix.EPERM)[0], want{LevelWarn, "root"}},
-		"resolvers":        {evalResolvers([]netip.Addr{netip.MustParseAddr("1.1.1.1")}), want{LevelOK, "1.1.1.1"}},
-		"no resolvers":     {evalResolvers(nil), want{LevelWarn, "set resolvers"}},
+		"resolvers":        {evalResolvers([]netip.Addr{netip.MustParseAddr("1.1.1.1")}, "Amazon EC2"), want{LevelOK, "1.1.1.1"}},
+		"VPC resolver":     {evalResolvers([]netip.Addr{netip.MustParseAddr("172.31.0.2")}, "Amazon EC2"), want{LevelWarn, "caching"}},
+		"no resolvers":     {evalResolvers(nil, ""), want{LevelWarn, "set resolvers"}},
 	} {
 		checkFinding(t, name, tc.got, tc.want)
 	}
