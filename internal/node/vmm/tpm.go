@@ -15,6 +15,10 @@ import (
 // maxTPMState limits the file in which swtpm stores a TPM, in bytes.
 const maxTPMState = 16 << 20
 
+// jailedTPM is the emulator's path in its jail. AppArmor attaches profiles by path, and Ubuntu's profile for /usr/bin/swtpm denies the
+// jail's state file.
+const jailedTPM = "/swtpm"
+
 // FindTPM returns the path of the TPM emulator. Errors: ErrUnsupported, which names the package.
 func FindTPM() (string, error) { return findProgram("swtpm", "swtpm") }
 
@@ -31,8 +35,8 @@ func (m *instance) startTPM(rec *record) (*os.File, error) {
 	}
 	own, other := os.NewFile(uintptr(pair[0]), tpmFile), os.NewFile(uintptr(pair[1]), tpmFile)
 	defer func() { _ = own.Close() }() // swtpm has its own copy
-	spec := m.jail(program, "socket", "--tpm2", "--terminate", "--tpmstate", "backend-uri=file:///"+tpmFile, "--ctrl", "type=unixio,clientfd=3")
-	spec.Binds = []jail.Bind{{From: filepath.Join(m.dir, tpmFile), At: "/" + tpmFile, Writable: true}}
+	spec := m.jail(jailedTPM, "socket", "--tpm2", "--terminate", "--tpmstate", "backend-uri=file:///"+tpmFile, "--ctrl", "type=unixio,clientfd=3")
+	spec.Binds = []jail.Bind{{From: filepath.Join(m.dir, tpmFile), At: "/" + tpmFile, Writable: true}, {From: program, At: jailedTPM}}
 	spec.Files, spec.MaxFileBytes = []*os.File{own}, maxTPMState
 	process, err := jail.Start(spec)
 	if err != nil {

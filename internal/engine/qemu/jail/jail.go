@@ -46,7 +46,7 @@ type Spec struct {
 	NetNS string
 	// Ping lets the process open ICMP echo sockets in that namespace.
 	Ping bool
-	// Program is a path below /usr. Args does not include it.
+	// Program is a path below /usr, or one of Binds. Args does not include it.
 	Program string
 	Args    []string
 	// Input is the standard input, or nil.
