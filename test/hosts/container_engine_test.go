@@ -102,6 +102,11 @@ func TestContainerEngine(t *testing.T) {
 		t.Errorf("the explanation is for another project:\n%s", out)
 	}
 
+	t.Log("the smoke test uses the node in its own project")
+	if out := l.cli("smoke"); strings.Count(out, "kill tests passed") < 2 || strings.Contains(out, "not tested") {
+		t.Errorf("smoke:\n%s", out)
+	}
+
 	t.Log("a command that exhausts the memory dies alone")
 	l.refused("out of memory", "--project", "evals", "sandbox", "exec", id, "tail /dev/zero")
 

@@ -272,9 +272,10 @@ func tryNode(ctx context.Context, cn *clientconn.Conn, n *client.Node, proxies [
 	if slices.Contains([]string{"cordoned", "draining", "drained"}, n.State) {
 		return passed(check, "not tested: it is "+n.State)
 	}
-	s, err := cn.API.CreateSandbox(ctx, client.CreateSandboxRequest{
-		TimeoutSeconds: lifetime, Metadata: map[string]string{"cloister": "smoke-test", "cloister.dev/node-selector": "cloister.dev/node=" + n.ID},
-	})
+	cn, s, err := createOn(ctx, cn, n)
+	if errors.Is(err, errNoProject) {
+		return passed(check, "not tested: it serves only "+strings.Join(n.ContainerProjects, ", ")+", and no such project is available")
+	}
 	if err != nil {
 		return failed(check, "cannot create a sandbox: "+err.Error(), "run `cloister schedule explain` for the reason, and `cloister logs` on the node for details")
 	}
@@ -285,6 +286,28 @@ func tryNode(ctx context.Context, cn *clientconn.Conn, n *client.Node, proxies [
 		return failed(check, fmt.Sprintf("sandbox %s: %v", s.ID, err), "run `cloister logs` on "+n.Name+" for details")
 	}
 	return passed(check, fmt.Sprintf("sandbox create, command, network, file, port and kill tests passed in %s", time.Since(began).Round(time.Millisecond)))
+}
+
+var errNoProject = errors.New("no project of the node is available")
+
+// createOn creates a sandbox on a node, and returns it with a connection to its project. On a dedicated node, that is the first of the
+// node's projects that exists and that the caller may use.
+func createOn(ctx context.Context, cn *clientconn.Conn, n *client.Node) (*clientconn.Conn, client.Sandbox, error) {
+	req := client.CreateSandboxRequest{
+		TimeoutSeconds: lifetime, Metadata: map[string]string{"cloister": "smoke-test", "cloister.dev/node-selector": "cloister.dev/node=" + n.ID},
+	}
+	if len(n.ContainerProjects) == 0 {
+		s, err := cn.API.CreateSandbox(ctx, req)
+		return cn, s, err
+	}
+	for _, project := range n.ContainerProjects {
+		in := cn.InProject(project)
+		s, err := in.API.CreateSandbox(ctx, req)
+		if e, ok := errors.AsType[*client.APIError](err); !ok || e.StatusCode != http.StatusNotFound && e.StatusCode != http.StatusForbidden {
+			return in, s, err
+		}
+	}
+	return nil, client.Sandbox{}, errNoProject
 }
 
 // hasNetwork is a script that succeeds if an interface other than loopback exists.
