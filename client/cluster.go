@@ -40,6 +40,8 @@ type Status struct {
 	Outdated *Outdated `json:"outdated,omitempty"`
 	// OldTemplates are the templates that a forced [Client.InstallTemplate] moves to a newer Debian release.
 	OldTemplates []string `json:"old_templates,omitempty"`
+	// OldAgents counts the templates in which a tagged build has [TemplateBuild.AgentOutdated].
+	OldAgents int `json:"old_agents,omitempty"`
 	// Backup is set for cluster administrators. RestorePending is true for them from a restore until [Client.FinishRestore].
 	Backup         *BackupStatus `json:"backup,omitempty"`
 	RestorePending bool          `json:"restore_pending,omitempty"`

@@ -57,6 +57,9 @@ type TemplateBuild struct {
 	FinishedAt      time.Time     `json:"finished_at,omitzero"`
 	// AddedBytes is the part of ImageBytes that the build's node did not share with earlier images.
 	AddedBytes int64 `json:"added_bytes,omitempty"`
+	// AgentOutdated means that the guest agent is from an earlier release. A build on top of this one gets the current agent. Snapshots
+	// and cached images are not marked.
+	AgentOutdated bool `json:"agent_outdated,omitempty"`
 }
 
 // GuestSettings are the defaults of every process in a sandbox.

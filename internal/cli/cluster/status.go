@@ -171,6 +171,9 @@ func inProjectRows(w io.Writer, st *client.Status) {
 	if len(st.OldTemplates) > 0 {
 		command.Row(w, "older Debian", "replace these templates with `cloister template install "+strings.Join(st.OldTemplates, " ")+" --force`")
 	}
+	if st.OldAgents > 0 {
+		command.Row(w, "older agent", fmt.Sprintf("in %d of the templates: run `cloister template update-agent --project all`", st.OldAgents))
+	}
 	if st.Outdated != nil {
 		outdatedRows(w, st.Outdated)
 	}

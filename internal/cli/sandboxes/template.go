@@ -26,7 +26,7 @@ func (tc templateCommands) templateCommand() *cobra.Command {
 		Short:   "Manage sandbox templates",
 		Example: "  cloister template build . --name app\n" +
 			"  cloister sandbox create --template app",
-	}, tc.templateList(), tc.templateShow(), tc.templateBuild(), tc.templateCreate(), tc.templateInstall(), tc.templateFollow(), tc.templateCancel(), tc.templatePull(),
+	}, tc.templateList(), tc.templateShow(), tc.templateBuild(), tc.templateCreate(), tc.templateInstall(), tc.templateUpdateAgent(), tc.templateFollow(), tc.templateCancel(), tc.templatePull(),
 		tc.templatePush(), tc.templateTag(), tc.templateUntag(), tc.templatePlacement(), tc.templateSelector(), tc.templateIdle(), tc.templateCheckpointEvery(), tc.templateEngine(), tc.templateSetEgress(), tc.templatePublic("publish", true),
 		tc.templatePublic("unpublish", false), tc.templateRemove())
 }

@@ -199,6 +199,8 @@ type Build struct {
 	CheckpointBytes int64          `json:"checkpoint_bytes,omitempty"`
 	// MadeOn describes the host that created the checkpoint; nil if unknown.
 	MadeOn *Compatibility `json:"made_on,omitempty"`
+	// AgentLevel is the level of the node that added the guest agent. It is 0 in snapshots, and in builds before 0.6.
+	AgentLevel Level `json:"agent_level,omitempty"`
 	// OnlyFor is set if a dedicated node has produced the build or its base. No other project may use it.
 	OnlyFor Dedication `json:"only_for,omitempty"`
 	// Engine created the checkpoint, or ran the start command. No other engine can restore the checkpoint.

@@ -44,6 +44,13 @@ type Conn struct {
 	proxy string
 }
 
+// InProject returns a copy of the connection whose requests address a project.
+func (c *Conn) InProject(name string) *Conn {
+	other := *c
+	other.API = c.API.WithProject(name)
+	return &other
+}
+
 // New returns a connection to the daemon at base, authenticated with an API key. sandboxes is the proxy's URL; if it is empty, the daemon
 // is queried for it. If base lists several servers, New probes them and uses one that is ready.
 func New(base, key, sandboxes string) *Conn { return NewTrusting("", base, key, sandboxes) }

@@ -100,6 +100,7 @@ func (c *Manager) BuildTemplate(ctx context.Context, spec BuildSpec) (types.Temp
 		return types.Template{}, types.Build{}, fmt.Errorf("template %q: %w", spec.Name, err)
 	}
 	spec.Resources = cluster.OrElse(spec.Resources, c.inheritedSize(ctx, &spec))
+	spec.MaxResources = cluster.OrElse(spec.MaxResources, c.inheritedLimit(ctx, &spec))
 	t, b, err := c.AnnounceBuild(ctx, spec)
 	if err == nil && spec.Engine != "" {
 		_, err = c.ChangeTemplate(ctx, string(t.ID), TemplateChange{Engine: &spec.Engine})

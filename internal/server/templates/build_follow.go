@@ -234,6 +234,7 @@ func (bd *builder) buildAt(ctx context.Context, node types.NodeID, req *agentv1.
 			ID: id, ImageDigest: w.GetImageDigest(), ImageBytes: w.GetImageBytes(), Source: w.GetSource(), Guest: wire.GuestFromWire(w.GetGuest()), Config: wire.ConfigFromWire(w.GetConfig()),
 			StartCommand: w.GetStartCommand(), ReadyCommand: w.GetReadyCommand(), Resources: wire.ResourcesFromWire(w.GetResources()),
 			Engine: types.Engine(w.GetEngine()), AddedBytes: w.AddedBytes, Parts: partsOf(w), OnlyFor: bd.cluster.Nodes.RecordOf(node).Reach(),
+			AgentLevel: bd.cluster.Nodes.RecordOf(node).Level,
 		}
 		if source, err := imagename.Parse(w.GetOrigin()); err == nil && source.Pinned() {
 			b.Result.Origin = &types.Origin{Source: source.String(), Tools: w.GetOriginTools()}
@@ -348,6 +349,7 @@ func recordEnd(t *types.Template, end Build, now time.Time) error {
 			b.Config, b.Engine, b.AddedBytes, b.Parts = end.Result.Config, end.Result.Engine, end.Result.AddedBytes, end.Result.Parts
 			b.Checkpoint, b.CheckpointBytes, b.MadeOn = end.Result.Checkpoint, end.Result.CheckpointBytes, end.Result.MadeOn
 			b.OnlyFor, _ = end.Result.OnlyFor.Narrow(b.OnlyFor)
+			b.AgentLevel = end.Result.AgentLevel
 			b.StartCommand = cmp.Or(end.Result.StartCommand, b.StartCommand)
 			b.ReadyCommand = cmp.Or(end.Result.ReadyCommand, b.ReadyCommand)
 			b.Resources = cluster.OrElse(end.Result.Resources, b.Resources)

@@ -33,6 +33,7 @@ const (
 	traitShared       Trait = "shared"
 	traitUnfinished   Trait = "unfinished"
 	traitUnconfigured Trait = "unconfigured"
+	traitOldAgent     Trait = "old agent"
 )
 
 // With selects the templates that have a trait.
@@ -85,6 +86,7 @@ func keysOf(t *types.Template) []Key {
 	}
 	addIf(t.Kind == types.TemplateSnapshot || t.Placement != nil || t.NodeSelector+t.NodeAffinity+t.Tolerations != "", With(Placed))
 	addIf(IsImage(t) && (len(t.Builds) != 1 || !CanPull(&t.Builds[0])), With(Unsettled))
+	addIf(hasOldAgent(t), With(traitOldAgent))
 	for _, b := range t.Builds {
 		keys = append(keys, Using(b.ID))
 		addIf(b.ImageDigest != "", Using(b.ImageDigest))

@@ -154,3 +154,22 @@ func TestResumeTools(t *testing.T) {
 	finish("")
 	want("ready", false, false)
 }
+
+// An update of the guest agent is such a build.
+func TestBuildOnOwnBuildRetainsTheLimit(t *testing.T) {
+	c := servertest.NewCluster(t, nil)
+	first := templates.BuildSpec{Name: "builtin/desktop", MaxResources: types.Resources{MemoryBytes: 1 << 30}, Recipe: servertest.RecipeFrom("a")}
+	tpl, old, err := c.Templates.BuildTemplate(t.Context(), first)
+	if err != nil {
+		t.Fatal(err)
+	}
+	finishInstall(t, c, "")
+	update := templates.BuildSpec{Name: string(tpl.ID) + ":default", Recipe: templates.Recipe{FromTemplate: string(tpl.ID) + ":" + old.ID, Bare: true}}
+	if _, _, err := c.Templates.BuildTemplate(t.Context(), update); err != nil {
+		t.Fatal(err)
+	}
+	id := finishInstall(t, c, "")
+	if _, b, err := c.Templates.ResolveBuild(t.Context(), "desktop"); err != nil || b.ID != id || id == old.ID || b.MaxResources != old.MaxResources {
+		t.Errorf("got %+v, %v; want a new build with the limit %+v", b, err, old.MaxResources)
+	}
+}

@@ -5272,6 +5272,8 @@ export interface components {
             nodes: {
                 [key: string]: number;
             };
+            /** @description The number of templates that `cloister template update-agent` would update. Only for cluster administrators. */
+            old_agents?: number;
             /** @description Templates that `cloister template install NAME --force` moves to a newer Debian release. Only for cluster administrators. */
             old_templates?: string[];
             outdated?: components["schemas"]["Outdated"];
@@ -5389,6 +5391,8 @@ export interface components {
              * @description The part of `image_bytes` that the build's node did not share with earlier images.
              */
             added_bytes?: number;
+            /** @description The guest agent is from an earlier release. Snapshots and cached images are not marked. */
+            agent_outdated?: boolean;
             /**
              * @description Absent if the build is only a root file system.
              * @enum {string}

@@ -1069,6 +1069,7 @@ Status:
   upgrade_pending: Sandboxes share no memory until `cloister upgrade --finish`. Only for cluster administrators.
   image_format: 1 while new images stay compatible with releases before 0.5, and 2 after `cloister upgrade --finish`. Only for cluster administrators.
   old_templates: Templates that `cloister template install NAME --force` moves to a newer Debian release. Only for cluster administrators.
+  old_agents: The number of templates that `cloister template update-agent` would update. Only for cluster administrators.
   restore_pending: A restore is not finished. Only for cluster administrators.
 
 StepDown:
@@ -1114,6 +1115,7 @@ Template:
 
 TemplateBuild:
   _: One build of a template.
+  agent_outdated: The guest agent is from an earlier release. Snapshots and cached images are not marked.
   added_bytes: The part of `image_bytes` that the build's node did not share with earlier images.
   state: {enum: [waiting, building, ready, failed]}
   failed_step: A step number starting at 1, `base` or `finalize`.

@@ -52,6 +52,9 @@ func (h *statusHandler) get(w http.ResponseWriter, r *http.Request) error {
 		last := h.backups.Status()
 		out.Backup, out.RestorePending = &client.BackupStatus{CreatedAt: last.At, Location: last.Location, Error: last.Error, Node: (*client.NodeBackup)(last.Node)}, h.cluster.Restoring.Load()
 		out.UpgradePending, out.OldTemplates = h.nodes.UpgradePending(), h.templates.Old(r.Context())
+		if out.OldAgents, err = h.templates.CountOldAgents(r.Context()); err != nil {
+			return err
+		}
 		_, out.ImageFormat = h.cluster.Finished().Formats()
 	}
 	return httpio.JSON(w, http.StatusOK, out)

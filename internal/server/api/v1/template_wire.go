@@ -20,6 +20,9 @@ func templateToWire(t types.Template) client.Template {
 	if w.Names == nil {
 		w.Names = []string{}
 	}
+	for i := range w.Builds {
+		w.Builds[i].AgentOutdated = w.Builds[i].AgentOutdated && templates.HasOwnAgent(&t)
+	}
 	for name, tag := range t.Tags {
 		w.Tags[name] = client.Tag(tag)
 	}
@@ -32,7 +35,7 @@ func templateBuildToWire(b types.Build) client.TemplateBuild {
 		Checkpoint: string(b.Checkpoint), CheckpointBytes: b.CheckpointBytes, Resources: resourcesToWire(b.Resources),
 		Guest:        client.GuestSettings{Env: b.Guest.Env, User: b.Guest.User, WorkDir: b.Guest.WorkDir},
 		StartCommand: b.StartCommand, ReadyCommand: b.ReadyCommand, Source: b.Source,
-		CreatedAt: b.CreatedAt, FinishedAt: b.FinishedAt, AddedBytes: *cmp.Or(b.AddedBytes, &b.ImageBytes),
+		CreatedAt: b.CreatedAt, FinishedAt: b.FinishedAt, AddedBytes: *cmp.Or(b.AddedBytes, &b.ImageBytes), AgentOutdated: templates.IsAgentOutdated(&b),
 	}
 }
 
