@@ -14,6 +14,7 @@ import (
 
 	"github.com/cloister-dev/cloister/client"
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
+	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/lib/retry"
 	"github.com/cloister-dev/cloister/internal/rpc/gen/envd/filesystem/filesystemconnect"
 	"github.com/cloister-dev/cloister/internal/rpc/gen/envd/process/processconnect"
@@ -62,7 +63,8 @@ func servesRequests(s *client.Sandbox) bool {
 	case "running", "resuming", "migrating":
 		return true
 	case "pausing", "paused":
-		return s.AutoResume
+		route := types.Route{State: types.SandboxState(s.State), Cause: types.Cause(s.Cause), Interrupted: s.Interrupted}
+		return s.AutoResume || route.Outlook() == types.OutlookInterrupted
 	}
 	return false
 }
@@ -124,7 +126,7 @@ func (g *Guest) stoppedError(ctx context.Context) error {
 			return fmt.Errorf("sandbox %s is %w%s", s.ID, errPausing, because(s.Reason))
 		case s.State == "lost":
 			return fmt.Errorf("sandbox %s is %w%s", s.ID, errLost, because(s.Reason))
-		case s.State != "running":
+		case s.State != "running" && s.State != "resuming" && s.State != "migrating":
 			return fmt.Errorf("sandbox %s is %s%s", s.ID, s.State, because(s.Reason))
 		}
 		retry.Wait(ctx, timeout/20)

@@ -16,27 +16,30 @@ import (
 // TestGuestInTransition checks that a command accepts each state in which the proxy holds a request until the sandbox runs.
 func TestGuestInTransition(t *testing.T) {
 	for _, tt := range []struct {
-		state      string
-		autoResume bool
-		want       error
+		box  client.Sandbox
+		want error
 	}{
-		{"running", false, nil},
-		{"resuming", false, nil},
-		{"migrating", false, nil},
-		{"pausing", true, nil},
-		{"paused", true, nil},
-		{"pausing", false, errdefs.ErrConflict},
-		{"paused", false, errdefs.ErrConflict},
-		{"failed", true, errdefs.ErrConflict},
+		{client.Sandbox{State: "running"}, nil},
+		{client.Sandbox{State: "resuming"}, nil},
+		{client.Sandbox{State: "migrating"}, nil},
+		{client.Sandbox{State: "pausing", AutoResume: true}, nil},
+		{client.Sandbox{State: "paused", AutoResume: true}, nil},
+		{client.Sandbox{State: "pausing", Cause: "shutdown"}, nil},
+		{client.Sandbox{State: "paused", Cause: "shutdown", Interrupted: true}, nil},
+		{client.Sandbox{State: "pausing"}, errdefs.ErrConflict},
+		{client.Sandbox{State: "paused"}, errdefs.ErrConflict},
+		{client.Sandbox{State: "failed", AutoResume: true}, errdefs.ErrConflict},
+		{client.Sandbox{State: "lost", Cause: "node_down"}, errdefs.ErrConflict},
 	} {
+		tt.box.ID = "a"
 		api := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
-			if err := json.NewEncoder(w).Encode(client.Sandbox{ID: "a", State: tt.state, AutoResume: tt.autoResume}); err != nil {
+			if err := json.NewEncoder(w).Encode(tt.box); err != nil {
 				t.Error(err)
 			}
 		}))
 		cn := New(api.URL, "key", api.URL)
 		if _, err := cn.Guest(t.Context(), "a", ""); !errors.Is(err, tt.want) {
-			t.Errorf("%s, auto-resume %t: %v; want %v", tt.state, tt.autoResume, err, tt.want)
+			t.Errorf("%+v: %v; want %v", tt.box, err, tt.want)
 		}
 		cn.Close()
 		api.Close()

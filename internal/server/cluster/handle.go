@@ -80,7 +80,7 @@ func (c *Cluster) WhileSteady(ctx context.Context, id types.SandboxID, change fu
 		if err != nil {
 			return err
 		}
-		if err = change(h); !errors.Is(err, errdefs.ErrConflict) || isAutomatic(ctx) {
+		if err = change(h); !concernsState(err) || isAutomatic(ctx) {
 			return err
 		}
 		box, _ := c.Index.Get(id) // Command has refreshed it
@@ -133,16 +133,16 @@ func (c *Cluster) Command(ctx context.Context, h *Handle, command func(context.C
 		if errors.Is(err, errdefs.ErrUnavailable) && c.followRestart(ctx, h, began) {
 			continue
 		}
-		if !errors.Is(err, errdefs.ErrConflict) && !errors.Is(err, errdefs.ErrNotFound) {
+		if !concernsState(err) {
 			return err
 		}
 		if c.followMove(ctx, h) {
 			continue
 		}
-		if errors.Is(err, errdefs.ErrNotFound) {
-			return err
-		}
 		box, lookErr := c.Refresh(ctx, *h)
+		if errors.Is(lookErr, errdefs.ErrUnavailable) { // the node may have shut down, so the refusal is not known to be final
+			return lookErr
+		}
 		if lookErr != nil || !isTransient(box.State) {
 			return err
 		}
@@ -153,6 +153,11 @@ func (c *Cluster) Command(ctx context.Context, h *Handle, command func(context.C
 			return err
 		}
 	}
+}
+
+// concernsState reports whether a node's error may be due to the sandbox's state. Some commands report a paused sandbox as not found.
+func concernsState(err error) bool {
+	return errors.Is(err, errdefs.ErrConflict) || errors.Is(err, errdefs.ErrNotFound)
 }
 
 // ShortCommand is Command with CallDeadline for each attempt, and CreateDeadline for all.

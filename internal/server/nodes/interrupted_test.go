@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -11,6 +12,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
 	agentv1 "github.com/cloister-dev/cloister/internal/rpc/gen/agent/v1"
+	"github.com/cloister-dev/cloister/internal/rpc/wire"
 	"github.com/cloister-dev/cloister/internal/server/sandboxes"
 	"github.com/cloister-dev/cloister/internal/server/servertest"
 )
@@ -61,5 +63,64 @@ func TestRequestsWaitForAnInterruptedSandbox(t *testing.T) {
 				})
 			})
 		}
+	}
+}
+
+// shuttingDownNode pauses a sandbox for a shutdown just before the first request for it arrives, so that the server's index is outdated.
+type shuttingDownNode struct {
+	interruptingNode
+	began *atomic.Bool
+}
+
+func (n shuttingDownNode) begin(ctx context.Context, id string) bool {
+	if n.began.Swap(true) {
+		return false
+	}
+	_, err := n.Pause(ctx, &agentv1.PauseRequest{Id: id, Cause: string(types.CauseShutdown)})
+	return err == nil
+}
+
+func (n shuttingDownNode) Get(ctx context.Context, req *agentv1.GetRequest) (*agentv1.GetResponse, error) {
+	resp, err := n.interruptingNode.Get(ctx, req)
+	if err == nil {
+		resp.Sandbox.Interrupted = resp.GetSandbox().GetState() == agentv1.State_STATE_PAUSED
+	}
+	return resp, err
+}
+
+func (n shuttingDownNode) SetTimeout(ctx context.Context, req *agentv1.SetTimeoutRequest) (*agentv1.SetTimeoutResponse, error) {
+	if n.begin(ctx, req.GetId()) {
+		return nil, wire.ToConnectError(errdefs.NotFoundf("it is paused"))
+	}
+	return n.interruptingNode.SetTimeout(ctx, req)
+}
+
+func (n shuttingDownNode) SetEgress(ctx context.Context, req *agentv1.SetEgressRequest) (*agentv1.SetEgressResponse, error) {
+	if n.begin(ctx, req.GetId()) {
+		return nil, wire.ToConnectError(errdefs.Conflictf("it is paused"))
+	}
+	return n.interruptingNode.SetEgress(ctx, req)
+}
+
+func TestRequestsThatMeetAShutdownWait(t *testing.T) {
+	for name, send := range map[string]func(context.Context, *sandboxes.Manager, types.SandboxID) (types.Sandbox, error){
+		"timeout": func(ctx context.Context, m *sandboxes.Manager, id types.SandboxID) (types.Sandbox, error) {
+			return m.SetTimeout(ctx, id, time.Hour)
+		},
+		"outbound rules": func(ctx context.Context, m *sandboxes.Manager, id types.SandboxID) (types.Sandbox, error) {
+			return m.SetEgress(ctx, id, nil, types.Injection{})
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				c := servertest.NewCluster(t, nil)
+				box := servertest.MustCreate(t, c, sandboxes.CreateRequest{Timeout: time.Hour})
+				c.Agents.Set(c.Node.ID, shuttingDownNode{interruptingNode{nodeWithCauses{c.Node}}, new(atomic.Bool)})
+				defer time.AfterFunc(20*time.Second, func() { _, _, _ = c.Sandboxes.Connect(t.Context(), box.ID, servertest.HourConnect()) }).Stop()
+				if got, err := send(t.Context(), c.Sandboxes, box.ID); err != nil || got.State != types.StateRunning {
+					t.Errorf("got %s, %v", got.State, err)
+				}
+			})
+		})
 	}
 }

@@ -23,16 +23,15 @@ func (c *Manager) SetEgress(ctx context.Context, id types.SandboxID, rules *type
 	if err := rules.Check(); err != nil {
 		return types.Sandbox{}, err
 	}
-	h, err := c.cluster.ResolveSteady(ctx, id)
-	if err != nil {
-		return box, err
-	}
-	if rules, err = c.cluster.Ceilings.Of(h.Sandbox.Project).Admit(rules, in.Proxy.Address != ""); err != nil {
-		return box, err
-	}
-	err = c.injection.Replace(ctx, id, rules, in, func(rules *types.EgressRules) (err error) {
-		box, err = c.sendEgress(ctx, id, rules)
-		return err
+	err = c.cluster.WhileSteady(ctx, id, func(h cluster.Handle) error {
+		admitted, err := c.cluster.Ceilings.Of(h.Sandbox.Project).Admit(rules, in.Proxy.Address != "")
+		if err != nil {
+			return err
+		}
+		return c.injection.Replace(ctx, id, admitted, in, func(rules *types.EgressRules) (err error) {
+			box, err = c.sendEgress(ctx, id, rules)
+			return err
+		})
 	})
 	return box, err
 }
