@@ -1,12 +1,14 @@
 package hosts_test
 
 import (
+	"bufio"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
 	"net/http"
+	"path/filepath"
 	"regexp"
 	"slices"
 	"strconv"
@@ -256,4 +258,60 @@ func TestLeaderWithAClosedPort(t *testing.T) {
 	out, code = old.Run(t.Context(), "nft", "delete table inet closed")
 	hasAll(t, out, code, 0)
 	c.Leader()
+}
+
+// TestCreatesOutlastElections moves the leadership and then kills the leader, while SDK creates wait at the other servers.
+func TestCreatesOutlastElections(t *testing.T) {
+	c := threeServers(t, harness.Shape{ServersInMemory: true})
+	first := c.Leader()
+	standby, second := c.Others(first)[0], c.Others(first)[1]
+	mustRun(t, first, "project", "quota", "default", "--sandboxes", "1")
+	pinnedSandbox(t, c, "default", standby)
+	created := waitingCreates(t, first, standby)
+	stepDownTo(t, c, second)
+	awaitWaiting(t, first, 2)
+	second.Kill()
+	c.Leader()
+	awaitWaiting(t, first, 2)
+	created()
+}
+
+// TestPythonJobUnderElections freezes the leader, and later kills the next one, while a job with the SDK's default retries uses a standby.
+func TestPythonJobUnderElections(t *testing.T) {
+	python := harness.Python(t, "sdk")
+	c := threeServers(t, harness.Shape{ServersInMemory: true})
+	first := c.Leader()
+	standby, second := c.Others(first)[0], c.Others(first)[1]
+	for _, m := range []*harness.Machine{first, second} { // their guests would fail with them
+		mustRun(t, first, "node", "cordon", m.Name)
+	}
+	pinnedSandbox(t, c, "default", standby)
+	in, out := standby.Pipe(t.Context(), "env", "E2B_API_URL=http://127.0.0.1:3000", "E2B_SANDBOX_URL=http://127.0.0.1:3002", "E2B_API_KEY="+c.AdminKey(),
+		"no_proxy=*", "NO_PROXY=*", python, "-B", filepath.Join(harness.Root(), "test", "python", "sdk", "waiting_job.py"), "3")
+	lines := bufio.NewReader(out)
+	awaitRound := func() {
+		t.Helper()
+		for more := true; more; more = lines.Buffered() > 0 {
+			if line, _ := lines.ReadString('\n'); line != "round\n" {
+				rest, _ := io.ReadAll(lines)
+				t.Fatalf("the job printed %s%s", line, rest)
+			}
+		}
+	}
+	awaitRound()
+	first.Stop()
+	c.Leader(c.Others(first)...)
+	first.Cont()
+	if c.Leader() != second {
+		stepDownTo(t, c, second)
+	}
+	awaitRound()
+	awaitRound()
+	second.Kill()
+	c.Leader()
+	awaitRound()
+	_ = in.Close()
+	if rest, _ := io.ReadAll(lines); strings.ReplaceAll(string(rest), "round\n", "") != "passed\n" {
+		t.Errorf("the job printed %s", rest)
+	}
 }

@@ -177,3 +177,39 @@ func stepDownTo(t *testing.T, c *harness.Cluster, to *harness.Machine) {
 		return fmt.Errorf("%s does not lead yet: %w", to.Name, err)
 	})
 }
+
+// waitingCreates sends a create to each server, as an SDK without retries does, and returns when all wait for the default project's quota.
+// finish lifts the quota, and checks that they succeed.
+func waitingCreates(t *testing.T, servers ...*harness.Machine) (finish func()) {
+	t.Helper()
+	key, err := servers[0].Client().CreateKey(t.Context(), client.CreateKeyRequest{Name: "waiting", Role: "sandboxes"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	var creates sync.WaitGroup
+	t.Cleanup(creates.Wait)
+	for _, m := range servers {
+		creates.Go(func() {
+			out, _ := m.Run(t.Context(), "curl", "-sS", "--noproxy", "*", "-w", "%{http_code}", "-H", "X-API-Key: "+key.Secret, "--json",
+				`{"templateID": "base", "metadata": {"cloister.dev/create-wait": "10m"}}`, "http://127.0.0.1:3000/sandboxes")
+			if !strings.HasSuffix(out, "201") {
+				t.Errorf("the waiting create on %s: %s", m.Name, out)
+			}
+		})
+	}
+	awaitWaiting(t, servers[0], len(servers))
+	return func() {
+		mustRun(t, servers[0], "project", "quota", "default", "--sandboxes", "10")
+		creates.Wait()
+	}
+}
+
+func awaitWaiting(t *testing.T, m *harness.Machine, creates int) {
+	t.Helper()
+	harness.Eventually(t, func(ctx context.Context) error {
+		if st, err := m.Client().GetStatus(ctx); err != nil || st.Waiting == nil || st.Waiting.ForQuota < creates {
+			return errors.Join(err, errors.New("the creates do not wait yet"))
+		}
+		return nil
+	})
+}

@@ -62,7 +62,11 @@ func parseOrigin(text string) origin {
 // Handler returns a handler that serves each request on the leader. With root, requests have the permissions of the Unix socket.
 func (e *Elector) Handler(root bool) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		e.dispatch(w, r, origin{address: r.RemoteAddr, tls: r.TLS != nil, root: root})
+		if from := (origin{address: r.RemoteAddr, tls: r.TLS != nil, root: root}); isSDKCreate(r) {
+			e.dispatchCreate(w, r, from)
+		} else {
+			e.dispatch(w, r, from)
+		}
 	})
 }
 
@@ -164,6 +168,9 @@ func (e *Elector) deliver(w http.ResponseWriter, r *http.Request, from origin, d
 	if d.term == nil {
 		return e.forward(w, r, from, d)
 	}
+	if isSDKCreate(r) {
+		w = termWriter{w, e, d.term}
+	}
 	d.term.serveClient(w, r, from)
 	return false, nil
 }
@@ -250,6 +257,9 @@ func (e *Elector) forward(w http.ResponseWriter, r *http.Request, from origin, d
 		return false, nil
 	case !a.connected.Load(), isRead(r) && r.ContentLength == 0:
 		return true, errdefs.Unavailablef("the leader at %s is unreachable: %v", d.leader.Address, a.err)
+	}
+	if isSDKCreate(r) {
+		w.Header().Set(termEndedHeader, "true")
 	}
 	return false, httpio.Interrupted(r, "the leader at "+d.leader.Address+" failed before it responded")
 }

@@ -150,10 +150,10 @@ func TestRetryHintAfterTheLeaderDied(t *testing.T) {
 		status            int
 		retry             string
 	}{
-		{http.MethodPost, "/sandboxes", "", http.StatusGatewayTimeout, "false"},
+		{http.MethodPost, "/v1/sandboxes", "", http.StatusGatewayTimeout, "false"},
 		{http.MethodPost, "/v1/sandboxes/abc/fork", "", http.StatusGatewayTimeout, "false"},
 		{http.MethodPost, "/v1/keys", "ignored", http.StatusGatewayTimeout, "false"},
-		{http.MethodPost, "/v2/sandboxes", "once", http.StatusServiceUnavailable, "true"},
+		{http.MethodPost, "/v1/sandboxes", "once", http.StatusServiceUnavailable, "true"},
 		{http.MethodPost, "/sandboxes/abc/timeout", "", http.StatusServiceUnavailable, "true"},
 		{http.MethodDelete, "/sandboxes/abc", "", http.StatusServiceUnavailable, "true"},
 	} {
