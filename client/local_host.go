@@ -3,6 +3,7 @@ package client
 import (
 	"context"
 	"net/http"
+	"time"
 )
 
 // Routes that only a daemon's Unix socket serves.
@@ -30,6 +31,17 @@ type LocalHost struct {
 	Names       []DNSName   `json:"names"`
 	// Problems are those of the host's node, checked for this request.
 	Problems []HostProblem `json:"problems,omitempty"`
+	// Finishing are the earlier daemons that still have connections.
+	Finishing []FinishingProcess `json:"finishing,omitempty"`
+}
+
+// FinishingProcess is a daemon that a reload or an upgrade has replaced.
+type FinishingProcess struct {
+	PID     int    `json:"pid"`
+	Version string `json:"version"`
+	// Connections is the number of its open client connections. It closes them at Deadline.
+	Connections int       `json:"connections"`
+	Deadline    time.Time `json:"deadline"`
 }
 
 // LaunchTarget is a host that a launched host keeps dialing.

@@ -16,7 +16,7 @@ func groupCommands(root *cobra.Command) {
 		{"Sandboxes and VMs", []string{"sandbox", "template", "snapshot", "vm", "image", "workshop", "mcp", "ssh-config"}},
 		{"Storage and networking", []string{"volume", "storage-class", "migrate-storage", "network", "dns", "secret"}},
 		{"Users and access", []string{"login", "logout", "whoami", "session", "user", "project", "key", "access"}},
-		{"Install and run hosts", []string{"install", "upgrade", "reset", "bundle", "server", "run", "resume", "wait", "prime"}},
+		{"Install and run hosts", []string{"install", "upgrade", "reset", "bundle", "server", "run", "resume", "reload", "wait", "prime"}},
 		{"Manage the cluster", []string{"token", "join", "leave", "launch", "connect", "forget", "node", "proxy", "schedule", "cert", "backup", "restore"}},
 		{"Monitor and troubleshoot", []string{"logs", "events", "audit", "webhook", "doctor", "smoke", "inspect", "bench"}},
 		{"Other commands", []string{"version", "completion", "help"}},

@@ -99,6 +99,11 @@ func (d bootstrap) logTemplateMissing(ctx context.Context, why error) {
 
 func (d bootstrap) reportReady(ctx context.Context, r *Ready) {
 	d.ready.Store(true)
+	defer func() {
+		if !d.predecessor.Waits() {
+			d.handover.Own()
+		}
+	}()
 	if d.server != nil {
 		d.inviteFirstUser(ctx, r)
 	}

@@ -16,6 +16,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/auth"
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
+	"github.com/cloister-dev/cloister/internal/daemon/handover"
 	"github.com/cloister-dev/cloister/internal/lib/socket"
 	"github.com/cloister-dev/cloister/internal/rpc/link"
 	"github.com/cloister-dev/cloister/internal/server/membership"
@@ -37,6 +38,8 @@ type clusterRole struct {
 	proxies []string
 	// group is nil on a single server. Otherwise it owns the port, and passes the members' connections to this term.
 	group *groupRole
+	// sockets passes the port of a single server on in a reload, so that members reconnect without a delay.
+	sockets *handover.Listeners
 
 	mu       sync.Mutex
 	listener net.Listener
@@ -64,7 +67,7 @@ func (d *daemon) newCluster(ctx context.Context, plane *planeConfig) (*clusterRo
 	}
 	return &clusterRole{
 		ca: authority, identity: identity, log: d.log, address: d.cfg.ClusterAddr, advertise: d.cfg.ClusterAdvertise,
-		certLifetime: d.cfg.CertificateLife, proxies: proxies, group: d.group, opened: make(chan net.Listener, 1),
+		certLifetime: d.cfg.CertificateLife, proxies: proxies, group: d.group, sockets: &d.handover.Listeners, opened: make(chan net.Listener, 1),
 	}, nil
 }
 
@@ -91,7 +94,9 @@ func (c *clusterRole) Open(ctx context.Context) error {
 	if c.listener != nil || c.group != nil {
 		return nil
 	}
-	l, err := (&net.ListenConfig{}).Listen(ctx, "tcp", c.address)
+	l, err := c.sockets.Listen(ctx, c.address, func(ctx context.Context, address string) (net.Listener, error) {
+		return (&net.ListenConfig{}).Listen(ctx, "tcp", address)
+	})
 	if err != nil {
 		return errdefs.Conflictf("open the cluster port %s: %v; choose another with --cluster-addr, or run `cloister doctor` to find the process that uses it", c.address, err)
 	}

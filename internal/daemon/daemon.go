@@ -16,6 +16,8 @@
 //
 // Stop order: listeners and the node's RPCs (in-flight requests finish), loops, proxy, node, link, server, store, lock. Sandboxes continue to
 // run, and their storage stays mounted. If the whole host is shutting down, the node first saves its sandboxes (host_shutdown.go).
+//
+// A reload (succession.go) stops the same parts, except for the client connections, and leaves the lock and the listeners to a new process.
 package daemon
 
 import (
@@ -25,9 +27,14 @@ import (
 	"io"
 	"log/slog"
 	"net/http"
+	"os"
+	"os/exec"
+	"os/signal"
 	"path/filepath"
 	"slices"
+	"sync"
 	"sync/atomic"
+	"syscall"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -41,6 +48,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/daemon/datadir"
 	"github.com/cloister-dev/cloister/internal/daemon/discovery"
 	"github.com/cloister-dev/cloister/internal/daemon/dns"
+	"github.com/cloister-dev/cloister/internal/daemon/handover"
 	"github.com/cloister-dev/cloister/internal/daemon/localca"
 	"github.com/cloister-dev/cloister/internal/lib/socket"
 	"github.com/cloister-dev/cloister/internal/lib/telemetry"
@@ -62,6 +70,10 @@ type Options struct {
 	Notify func(Event)
 	// Reload reloads the settings on SIGHUP. If it is nil, the signal is ignored.
 	Reload func() (*config.Config, error)
+	// Successor returns the command that replaces this process in a reload. It may be nil.
+	Successor func() (*exec.Cmd, error)
+	// Predecessor is set if this process is such a command.
+	Predecessor *handover.Predecessor
 }
 
 // Roles selects the roles of a process. Without Server, the process is a node or a proxy that has joined a cluster.
@@ -140,6 +152,19 @@ type daemon struct {
 	// publicCert is nil unless acme is set.
 	publicCert *acme.Mirror
 	endpoints  []*endpoint
+
+	handover    *handover.Daemon
+	successor   func() (*exec.Cmd, error)
+	predecessor *handover.Predecessor
+	// reloaded means that the clients of an earlier daemon are waiting for this one.
+	reloaded bool
+	// reloading admits one reload at a time. successions passes it to serve, which stores it in leaving.
+	reloading   atomic.Bool
+	successions chan *succession
+	leaving     atomic.Pointer[succession]
+	// stopLasting stops the endpoints that are still running after a reload, and waits for them.
+	stopLasting func()
+
 	// admin handles API requests on the Unix socket, and traffic handles sandbox traffic on it.
 	admin, traffic http.Handler
 	// closers release resources, in reverse order.
@@ -152,29 +177,76 @@ func Run(ctx context.Context, cfg *config.Config, opt Options) error {
 	if err := opt.Roles.Check(cfg); err != nil {
 		return err
 	}
-	held, err := datadir.Acquire(ctx, cfg.DataDir, opt.Version)
+	signal.Notify(make(chan os.Signal, 1), syscall.SIGHUP) // it must not kill a daemon that is starting or finishing
+	held, listeners, err := acquire(ctx, cfg.DataDir, opt)
 	if err != nil {
 		return err
 	}
-	defer held.Release()
-	for failed := error(nil); ; opt.Notify = nil { // a single server restarts once, when a second one joins
+	var finishing sync.WaitGroup
+	defer finishing.Wait()
+	defer func() {
+		if !opt.Predecessor.Waits() {
+			held.Release()
+		}
+	}()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	for failed := error(nil); ; opt.Notify = nil { // the daemon restarts when a second server joins, and when its successor has failed
 		d, err := newDaemon(cfg, opt)
 		if err != nil {
 			return err
 		}
-		d.lock, d.growth.failed = held, failed
-		if err := d.run(ctx); err != nil || ctx.Err() != nil {
-			return err
+		d.lock, d.growth.failed, d.reloaded = held, failed, listeners != nil
+		d.handover.Inherit(listeners)
+		err = d.run(ctx)
+		s := d.leaving.Load()
+		if s == nil {
+			if err != nil || ctx.Err() != nil {
+				return err
+			}
+			failed, listeners = d.replicateOrLog(ctx), nil
+			continue
 		}
-		if failed = d.replicate(ctx); failed != nil {
-			d.log.ErrorContext(ctx, "cannot replicate the store; this server remains the only one", slog.Any("err", failed))
+		if err != nil {
+			d.log.WarnContext(ctx, "the stop for a reload was not orderly", slog.Any("err", err))
+		}
+		finishing.Go(func() { d.finish(ctx) })
+		if err = d.handOver(ctx, s); err == nil {
+			finishing.Wait()
+		}
+		if listeners = s.listeners; err == nil || ctx.Err() != nil || errors.Is(err, handover.ErrStopped) {
+			listeners.Close()
+			return nil
 		}
 	}
+}
+
+// acquire locks the data directory, or takes it and the listeners over from the predecessor.
+func acquire(ctx context.Context, dir string, opt Options) (*datadir.Lock, handover.Files, error) {
+	p := opt.Predecessor
+	if p == nil {
+		held, err := datadir.Acquire(ctx, dir, opt.Version)
+		return held, nil, err
+	}
+	if err := p.Await(); err != nil {
+		return nil, nil, err
+	}
+	held, err := datadir.Adopt(p.Lock, dir, opt.Version)
+	return held, p.Listeners, err
+}
+
+func (d *daemon) replicateOrLog(ctx context.Context) error {
+	err := d.replicate(ctx)
+	if err != nil {
+		d.log.ErrorContext(ctx, "cannot replicate the store; this server remains the only one", slog.Any("err", err))
+	}
+	return err
 }
 
 // run builds and runs the roles until ctx is done or the daemon must restart.
 func (d *daemon) run(ctx context.Context) (err error) {
 	defer func() { err = errors.Join(err, d.close()) }()
+	defer d.handover.CloseUnused() // after a failure
 	stopTracing, err := telemetry.StartTracing(ctx, telemetry.Tracing{Endpoint: d.cfg.OTLPEndpoint, Version: d.version})
 	if err != nil {
 		return fmt.Errorf("start tracing: %w", err)
@@ -202,7 +274,9 @@ func newDaemon(cfg *config.Config, opt Options) (*daemon, error) {
 		opt.Notify = func(Event) {}
 	}
 	d := &daemon{cfg: withReachableURLs(cfg), roles: opt.Roles, inPod: opt.InPod, version: opt.Version, log: log, ownLog: ownLog, reload: opt.Reload, startedAt: time.Now(), metrics: telemetry.NewRegistry()}
-	d.systemd = systemdNotifier{log}
+	d.systemd = systemdNotifier{log, opt.Predecessor}
+	d.successor, d.predecessor, d.successions = opt.Successor, opt.Predecessor, make(chan *succession)
+	d.handover = handover.New(cfg.DataDir)
 	d.notify = func(e Event) { d.systemd.progress(e); opt.Notify(e) }
 	d.binaries = guestBinaries{dir: d.path("node", "bin"), notify: d.notify}
 	return d, nil
@@ -256,29 +330,67 @@ func (d *daemon) serve(ctx context.Context) error {
 	}
 	frontCtx, stopFronts := context.WithCancel(context.WithoutCancel(ctx))
 	defer stopFronts()
-	defer context.AfterFunc(ctx, func() { d.saveIfHostStops(loopCtx); d.announceShutdown(loopCtx); d.linger(frontCtx); stopFronts() })()
 	fronts, frontCtx := errgroup.WithContext(frontCtx)
+	go func() {
+		defer stopFronts()
+		select {
+		case <-frontCtx.Done():
+		case <-ctx.Done():
+			d.saveIfHostStops(loopCtx)
+			d.announceShutdown(loopCtx)
+			d.linger(frontCtx)
+		case s := <-d.successions:
+			d.leaving.Store(s)
+			d.withdraw(loopCtx)
+		}
+	}()
 	context.AfterFunc(loopCtx, stopFronts)
 	err := d.awaitNode(frontCtx)
 	if err == nil {
-		for _, f := range d.endpoints {
-			fronts.Go(func() error { return f.run(frontCtx, d.cfg.ShutdownGrace) })
-		}
+		d.startEndpoints(frontCtx, fronts)
 		fronts.Go(func() error { return bootstrap{d, d.server}.run(frontCtx) })
 		err = fronts.Wait()
 		d.drainCalls(loopCtx) // after this server's own requests, which may need its node
 	}
-	if !d.hostStops.Load() {
+	leaving := d.leaving.Load() != nil
+	if !d.hostStops.Load() && !leaving {
 		d.log.InfoContext(ctx, "stopping; sandboxes continue to run")
 	}
 	stopLoops()
 	if loopErr := loops.Wait(); !errors.Is(loopErr, context.Canceled) {
 		err = errors.Join(err, loopErr)
 	}
-	if ctx.Err() != nil && errors.Is(err, context.Canceled) {
+	if (ctx.Err() != nil || leaving) && errors.Is(err, context.Canceled) {
 		return nil // a requested shutdown
 	}
 	return err
+}
+
+// startEndpoints serves the endpoints until ctx is done. After a reload, the lasting ones continue until stopLasting.
+func (d *daemon) startEndpoints(ctx context.Context, fronts *errgroup.Group) {
+	var lasting sync.WaitGroup
+	lastingCtx, stop := context.WithCancel(context.WithoutCancel(ctx))
+	d.stopLasting = func() { stop(); lasting.Wait() }
+	for _, f := range d.endpoints {
+		if !f.lasts {
+			fronts.Go(func() error { return f.run(ctx, d.cfg.ShutdownGrace) })
+			continue
+		}
+		result := make(chan error, 1)
+		lasting.Go(func() { result <- f.run(lastingCtx, d.cfg.ShutdownGrace) })
+		fronts.Go(func() error {
+			select {
+			case err := <-result:
+				return err
+			case <-ctx.Done():
+			}
+			if d.leaving.Load() != nil {
+				return nil
+			}
+			stop()
+			return <-result
+		})
+	}
 }
 
 // startLoops starts the background loops.
@@ -302,7 +414,7 @@ func (d *daemon) startLoops(ctx context.Context, loops *errgroup.Group) error {
 		d.member.start(ctx, loops)
 	}
 	if d.proxy != nil {
-		d.proxy.start(ctx, loops)
+		d.proxy.start(ctx, loops, d.handover)
 	}
 	if d.dnsServer != nil {
 		loops.Go(func() error { return d.dnsServer.Serve(ctx) })
@@ -319,6 +431,9 @@ func (d *daemon) startLoops(ctx context.Context, loops *errgroup.Group) error {
 // awaitNode waits for the first report of a node in the server's process. Clients wait in the listen backlog meanwhile. A joined node does
 // not wait, because it serves its own socket.
 func (d *daemon) awaitNode(ctx context.Context) error {
+	if d.reloaded {
+		defer d.awaitMembers(ctx)
+	}
 	if d.server == nil || d.node == nil {
 		return nil
 	}

@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"net/netip"
 	"net/url"
+	"path/filepath"
 	"strings"
 	"time"
 
@@ -15,6 +16,7 @@ import (
 	"github.com/cloister-dev/cloister/client"
 	"github.com/cloister-dev/cloister/internal/daemon/config"
 	"github.com/cloister-dev/cloister/internal/daemon/datadir"
+	"github.com/cloister-dev/cloister/internal/daemon/handover"
 	"github.com/cloister-dev/cloister/internal/daemon/join"
 	"github.com/cloister-dev/cloister/internal/daemon/standalone"
 	"github.com/cloister-dev/cloister/internal/daemon/upgrade"
@@ -64,11 +66,22 @@ func (d *daemon) buildEndpoints(ctx context.Context) error {
 	if err := d.openMonitoring(ctx); err != nil {
 		return err
 	}
-	l, err := datadir.Listen(ctx, d.path("cloister.sock"))
-	if err != nil {
-		return err
+	return d.openSockets(ctx)
+}
+
+// openSockets opens the Unix sockets, which are the last listeners.
+func (d *daemon) openSockets(ctx context.Context) error {
+	mux := http.NewServeMux()
+	mux.Handle("/", d.handover.Gate("socket", d.socketHandler(), isTraffic))
+	mux.HandleFunc("POST "+upgrade.ReloadPath, d.serveReload)
+	for path, h := range map[string]http.Handler{datadir.SocketPath(d.cfg.DataDir): mux, handover.SocketPath(d.cfg.DataDir): d.handover} {
+		l, err := d.handover.ListenLasting(ctx, path, datadir.Listen)
+		if err != nil {
+			return err
+		}
+		d.addLasting(newEndpoint(filepath.Base(path), l, h))
 	}
-	d.addEndpoint(newEndpoint("socket", l, d.socketHandler()))
+	d.handover.CloseUnused()
 	return nil
 }
 
@@ -83,7 +96,7 @@ func (d *daemon) openMonitoring(ctx context.Context) error {
 		if e.addr == "" {
 			continue
 		}
-		l, err := listenTCP(ctx, e.setting, e.addr)
+		l, err := d.listen(ctx, e.setting, e.addr)
 		if err != nil {
 			return err
 		}
@@ -102,13 +115,15 @@ func (d *daemon) openAPI(ctx context.Context, met security) (handler http.Handle
 	if d.server != nil {
 		handler = d.server.apiHandler(telemetry.MetricsHandler(d.metrics))
 		d.admin = asAdmin(handler)
-		f := newEndpoint("api-addr", met.listener(l), handler)
+		handler = d.handover.Gate("api", handler, nil)
+		f := newDrainingEndpoint("api-addr", l, met, handler)
+		f.drainer = nil // at a shutdown, its clients have no other server to move to
 		f.server.RegisterOnShutdown(d.server.endStreams)
-		d.addEndpoint(f)
+		d.addLasting(f)
 	} else { // a leader ends its streams when it steps down
-		handler, d.admin = d.group.apiHandler(), d.group.rootHandler()
+		handler, d.admin = d.handover.Gate("api", d.group.apiHandler(), nil), d.group.rootHandler()
 		d.traffic = d.group.orStandalone(d.traffic, func(n *standalone.Node) http.HandlerFunc { return n.ServeTraffic })
-		d.addEndpoint(newDrainingEndpoint("api-addr", l, met, handler))
+		d.addLasting(newDrainingEndpoint("api-addr", l, met, handler))
 	}
 	return handler, d.openSSHGateway(ctx)
 }
@@ -140,7 +155,7 @@ func (d *daemon) openProxy(ctx context.Context, rest http.Handler, met security)
 	if d.roles.Server {
 		opt.Foreign = apiHost(proxyDomain(d.cfg))
 	}
-	d.addEndpoint(&endpoint{name: "proxy-addr", listener: l, serve: func(ctx context.Context, grace time.Duration) error {
+	d.addLasting(&endpoint{name: "proxy-addr", listener: l, serve: func(ctx context.Context, grace time.Duration) error {
 		opt.Grace = grace
 		return d.proxy.handler.Serve(ctx, l, opt)
 	}})
@@ -233,7 +248,17 @@ func (s *serverRole) apiHandler(metricsPage http.Handler) http.Handler {
 
 func (d *daemon) addEndpoint(f *endpoint) {
 	d.endpoints = append(d.endpoints, f)
-	d.closers = append(d.closers, func() error { _ = f.listener.Close(); return nil }) // already closed if it was served
+	d.closers = append(d.closers, func() error {
+		if !f.lasts || d.leaving.Load() == nil {
+			_ = f.listener.Close() // already closed if it was served
+		}
+		return nil
+	})
+}
+
+func (d *daemon) addLasting(f *endpoint) {
+	f.lasts = true
+	d.addEndpoint(f)
 }
 
 // withReachableURLs returns a copy of the settings in which this host's address replaces wildcard addresses in the public URLs.

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/cloister-dev/cloister/internal/daemon/config"
+	"github.com/cloister-dev/cloister/internal/daemon/handover"
 )
 
 func TestAPIByName(t *testing.T) {
@@ -45,7 +46,7 @@ func TestAPIByName(t *testing.T) {
 
 // TestLoopbackListensOnBothAddresses covers clients that resolve names under localhost to either loopback address.
 func TestLoopbackListensOnBothAddresses(t *testing.T) {
-	d := &daemon{cfg: config.Default(), log: slog.New(slog.DiscardHandler)}
+	d := &daemon{cfg: config.Default(), log: slog.New(slog.DiscardHandler), handover: handover.New(t.TempDir())}
 	l, err := d.listenPublic(t.Context(), "api-addr", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)

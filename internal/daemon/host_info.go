@@ -18,6 +18,7 @@ func (d *daemon) serveHostInfo(w http.ResponseWriter, r *http.Request) {
 		Addresses: client.AddressPool{Prefixes: []string{}, Reason: "this host does not run sandboxes"},
 	}
 	d.pool.Describe(&m)
+	m.Finishing = d.handover.Finishing()
 	if d.node != nil {
 		m.Problems = d.node.host.check(r.Context())
 		if err := d.node.describe(r.Context(), &m); err != nil {

@@ -41,7 +41,7 @@ func (d *daemon) shutdownWatch(ctx context.Context) datadir.Watch {
 	switch {
 	case d.cfg.ShutdownDeadline == 0:
 		return datadir.WatchDisabled
-	case d.inPod && systemd.Available(), systemd.Of(ctx, os.Getpid()) != "":
+	case d.inPod && systemd.Available(), d.predecessor != nil && d.predecessor.InUnit, systemd.Of(ctx, os.Getpid()) != "":
 		return datadir.WatchActive
 	}
 	return datadir.WatchNoService

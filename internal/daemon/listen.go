@@ -31,6 +31,8 @@ type endpoint struct {
 	serve func(ctx context.Context, grace time.Duration) error
 	// drainer, if set, is the listener.
 	drainer *socket.Drainer
+	// lasts means that the connections continue after a reload.
+	lasts bool
 }
 
 // listenTCP opens a TCP listener. Its error names the setting to change.
@@ -40,6 +42,11 @@ func listenTCP(ctx context.Context, setting, addr string) (net.Listener, error) 
 		return nil, fmt.Errorf("listen on %s: %w; choose another address with --%s, or run `cloister doctor` to find the process that uses it", addr, err, setting)
 	}
 	return l, nil
+}
+
+// listen is listenTCP for clients. A reload inherits the socket.
+func (d *daemon) listen(ctx context.Context, setting, addr string) (net.Listener, error) {
+	return d.handover.ListenLasting(ctx, addr, func(ctx context.Context, addr string) (net.Listener, error) { return listenTCP(ctx, setting, addr) })
 }
 
 // newEndpoint returns an HTTP/1.1 and HTTP/2 server. It uses TLS if the listener provides it.

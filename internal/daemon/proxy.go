@@ -9,6 +9,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/cloister-dev/cloister/internal/core/types"
+	"github.com/cloister-dev/cloister/internal/daemon/handover"
 	"github.com/cloister-dev/cloister/internal/lib/telemetry"
 	"github.com/cloister-dev/cloister/internal/proxy"
 	"github.com/cloister-dev/cloister/internal/proxy/routetable"
@@ -29,7 +30,7 @@ type proxyRole struct {
 }
 
 func (d *daemon) buildProxy(context.Context) error {
-	p := &proxyRole{}
+	p, local := &proxyRole{}, &d.handover.Local
 	cfg := proxy.Config{
 		Domain: d.cfg.Domain, PublicHosts: publicHosts(d.cfg), Logger: d.log, Registerer: d.metrics,
 		HTTP1: d.cfg.ProxyHTTP1, Ready: d.isReady, TrustedProxies: d.cfg.TrustedRanges(), IsolatePaths: d.cfg.IsolatesPaths(),
@@ -41,7 +42,7 @@ func (d *daemon) buildProxy(context.Context) error {
 	}
 	if d.server != nil {
 		p.Server = d.server.Server
-		cfg.Router, cfg.Dialer, cfg.Signatures = p.Router(), d.server.clients, p.Routing
+		local.Router, local.Dialer, local.Signatures = p.Router(), d.server.clients, p.Routing
 	} else {
 		if p.member = d.member; d.group != nil {
 			p.member = d.group.proxy
@@ -55,8 +56,13 @@ func (d *daemon) buildProxy(context.Context) error {
 			return fmt.Errorf("build routing table: %w", err)
 		}
 		p.table = table
-		cfg.Router, cfg.Sync, cfg.Dialer, cfg.Signatures = table, table.Sync, remoteGuests{table, p.member.reach, d.node}, table
+		local.Router, local.Sync, local.Dialer, local.Signatures = table, table.Sync, remoteGuests{table, p.member.reach, d.node}, table
+		cfg.Sync = d.handover.Sync
 	}
+	if d.node != nil {
+		local.Node = d.node.agent
+	}
+	cfg.Router, cfg.Dialer, cfg.Signatures = d.handover, d.handover, d.handover
 	var err error
 	if p.handler, err = proxy.New(cfg); err != nil {
 		return fmt.Errorf("build proxy: %w", err)
@@ -66,12 +72,12 @@ func (d *daemon) buildProxy(context.Context) error {
 }
 
 // start feeds route changes to the proxy.
-func (p *proxyRole) start(ctx context.Context, loops *errgroup.Group) {
+func (p *proxyRole) start(ctx context.Context, loops *errgroup.Group, h *handover.Daemon) {
 	if p.table != nil {
-		loops.Go(func() error { return p.table.Run(ctx, p.handler) })
+		loops.Go(func() error { return p.table.Run(ctx, hostProxy{p.handler, h}) })
 		return
 	}
-	loops.Go(func() error { return p.Routing.RunProxy(ctx, p.handler) })
+	loops.Go(func() error { return p.Routing.RunProxy(ctx, hostProxy{p.handler, h}) })
 }
 
 // tablePollInterval is how often a starting proxy polls for the routing table.

@@ -30,11 +30,7 @@ func (d *daemon) announceShutdown(ctx context.Context) {
 	if d.group != nil {
 		d.group.retire(ctx)
 	}
-	if d.node != nil && d.member != nil && d.member.link.Connected() {
-		ctx, cancel := context.WithTimeout(ctx, shutdownNoticeTimeout)
-		d.node.agent.AnnounceShutdown(ctx)
-		cancel()
-	}
+	d.announceNodeShutdown(ctx)
 	if d.proxy == nil || d.proxy.table == nil || !d.proxy.member.link.Connected() {
 		return
 	}
@@ -42,6 +38,14 @@ func (d *daemon) announceShutdown(ctx context.Context) {
 	defer cancel()
 	if err := d.proxy.table.Leave(ctx); err != nil {
 		d.log.WarnContext(ctx, "cannot notify the server that this proxy is stopping", slog.Any("err", err))
+	}
+}
+
+func (d *daemon) announceNodeShutdown(ctx context.Context) {
+	if d.node != nil && d.member != nil && d.member.link.Connected() {
+		ctx, cancel := context.WithTimeout(ctx, shutdownNoticeTimeout)
+		defer cancel()
+		d.node.agent.AnnounceShutdown(ctx)
 	}
 }
 

@@ -6,13 +6,22 @@ import (
 	"time"
 
 	sd "github.com/coreos/go-systemd/v22/daemon"
+
+	"github.com/cloister-dev/cloister/internal/daemon/handover"
 )
 
 // systemdNotifier reports the daemon's state to systemd, if the daemon runs in a unit of Type=notify.
-type systemdNotifier struct{ log *slog.Logger }
+type systemdNotifier struct {
+	log *slog.Logger
+	// predecessor, which may be nil, receives the states until this process is ready. systemd accepts only those of the main process.
+	predecessor *handover.Predecessor
+}
 
 // send sends one state. The unit has started once it receives READY=1.
 func (n systemdNotifier) send(state string) {
+	if n.predecessor.Notify(state) {
+		return
+	}
 	if _, err := sd.SdNotify(false, state); err != nil {
 		n.log.Warn("cannot notify systemd", slog.String("state", state), slog.Any("err", err))
 	}

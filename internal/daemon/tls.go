@@ -114,7 +114,7 @@ func (s security) listener(l net.Listener) net.Listener {
 // listenPublic opens a listener for clients. A loopback listener binds both 127.0.0.1 and ::1, because names under localhost resolve to
 // both.
 func (d *daemon) listenPublic(ctx context.Context, setting, addr string) (net.Listener, error) {
-	l, err := listenTCP(ctx, setting, addr)
+	l, err := d.listen(ctx, setting, addr)
 	if err != nil {
 		return nil, err
 	}
@@ -122,7 +122,7 @@ func (d *daemon) listenPublic(ctx context.Context, setting, addr string) (net.Li
 	if !ok {
 		return l, nil
 	}
-	second, err := (&net.ListenConfig{}).Listen(ctx, "tcp", twin)
+	second, err := d.listen(ctx, setting, twin)
 	if errors.Is(err, syscall.EADDRINUSE) {
 		d.log.WarnContext(ctx, "another process uses this port on the other loopback address; some clients may connect to it instead",
 			slog.String("addr", twin), slog.String("setting", setting))

@@ -3,8 +3,6 @@ package daemon
 import (
 	"context"
 	"net/http"
-	"os"
-	"slices"
 	"time"
 
 	"github.com/cloister-dev/cloister/internal/core/types"
@@ -24,7 +22,7 @@ type upgrades struct{ *daemon }
 func (d upgrades) newAgent() *upgrade.Agent {
 	return upgrade.NewAgent(upgrade.AgentConfig{
 		DataDir: d.cfg.DataDir, Version: d.version, StopTimeout: StopTimeout(d.cfg), Describe: d.describe,
-		Detached: slices.Contains(os.Args, "--"+EventsFlag),
+		Detached: isDetached(), Reloads: func(ctx context.Context) bool { return d.reloadObstacle(ctx) == "" },
 	})
 }
 
@@ -66,9 +64,9 @@ func (d upgrades) describe(st *upgrade.Status) {
 	case !d.isReady():
 		st.Unready = "the daemon is not ready"
 	}
-	st.Host.Commands = new(0)
+	st.Host.Commands = new(d.handover.Commands())
 	if d.proxy != nil {
-		*st.Host.Commands = d.proxy.handler.Commands()
+		*st.Host.Commands += d.proxy.handler.Commands()
 	}
 	if d.node == nil || d.node.vms == nil {
 		return

@@ -276,7 +276,7 @@ func withTLS(ctx context.Context, conn net.Conn) context.Context {
 	if r, ok := conn.(*resumed); ok {
 		return context.WithValue(ctx, tlsKey{}, r.tls)
 	}
-	return ctx
+	return socket.WithConn(ctx, conn)
 }
 
 func restoreTLSState(next http.Handler) http.Handler {

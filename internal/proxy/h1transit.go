@@ -309,5 +309,6 @@ func (t *transit) finish() {
 // mayKeep reports whether the client's connection can be kept alive.
 func (t *transit) mayKeep() bool {
 	h := &t.client.head
-	return (h.Minor > 0 && !h.Close || h.Minor == 0 && h.KeepAlive && !h.Close) && !t.client.server.draining.Load()
+	return (h.Minor > 0 && !h.Close || h.Minor == 0 && h.KeepAlive && !h.Close) && !t.client.server.draining.Load() &&
+		!t.client.server.proxy.dismissing.Load()
 }

@@ -137,6 +137,7 @@ type Proxy struct {
 	stallTimeout   time.Duration
 	connections    atomic.Int64
 	dedicated      dedicatedConns
+	dismissing     atomic.Bool
 }
 
 // New returns a Proxy. Run it with Serve or as the handler of an http.Server. Errors: ErrInvalid.
@@ -208,6 +209,9 @@ func (p *Proxy) Changed(r types.Route) {
 	}
 }
 
+// DismissClients makes each later response ask its client to reconnect. Closing an idle connection instead could fail a request in transit.
+func (p *Proxy) DismissClients() { p.dismissing.Store(true) }
+
 // NodeDown aborts the open requests to a node that has become unreachable.
 func (p *Proxy) NodeDown(id types.NodeID) { p.forwarder.guests.nodeDown(id) }
 
@@ -227,6 +231,9 @@ func (p *Proxy) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	o := p.metrics.begin()
 	defer o.end() // also runs if the data path aborts the connection with a panic
 
+	if p.dismissing.Load() {
+		socket.Dismiss(w, r)
+	}
 	r = p.trusted.Resolve(r)
 	dest, fail := p.resolver.resolve(r)
 	if fail == nil {

@@ -89,7 +89,9 @@ func (p *Proxy) Close() {
 }
 
 func serve(srv *http.Server, ln net.Listener, addr net.Addr) error {
-	if err := srv.Serve(ln); !errors.Is(err, http.ErrServerClosed) {
+	drainer := socket.NewDrainer(ln, func(l net.Listener) net.Listener { return l }, func(r *http.Request) bool { return r.ProtoMajor == 2 })
+	srv.Handler = drainer.Handler(srv.Handler) // for DismissClients
+	if err := srv.Serve(drainer); !errors.Is(err, http.ErrServerClosed) {
 		return fmt.Errorf("serve sandbox traffic on %s: %w", addr, err)
 	}
 	return nil

@@ -265,7 +265,7 @@ func kubernetesParts() []part {
 // before the last.
 func upgradeParts() []part {
 	return []part{
-		{tier: tierIntegration, paths: hosts("upgrade_", "cluster_upgrade_"), weight: oneCPU, timeout: 25 * time.Minute},
+		{tier: tierIntegration, paths: hosts("upgrade_", "cluster_upgrade_", "reload_"), weight: oneCPU, timeout: 25 * time.Minute},
 		{
 			tier: tierSlow, paths: []string{"test/compat"}, weight: oneCPU, timeout: 30 * time.Minute,
 			inputs: []string{

@@ -47,7 +47,11 @@ func (cc clusterCommands) statusCommand() *cobra.Command {
 			if again {
 				return cc.welcome(c.Context(), cn, st)
 			}
-			return cc.Print(st, func(w io.Writer) { printStatus(c.Context(), w, cn.API, st) })
+			return cc.Print(st, func(w io.Writer) {
+				if printStatus(c.Context(), w, cn.API, st); cn.Local {
+					finishingRows(c.Context(), w, cn.API)
+				}
+			})
 		},
 	}
 	c.Flags().BoolVar(&again, "welcome", false, "show the usage instructions that 'cloister install' printed")
@@ -69,6 +73,15 @@ func printStatus(ctx context.Context, w io.Writer, api *client.Client, st client
 	serverRows(ctx, w, api)
 	if st.Member == nil {
 		certificateRows(ctx, w, api)
+	}
+}
+
+// finishingRows list this host's earlier daemons that still have connections.
+func finishingRows(ctx context.Context, w io.Writer, api *client.Client) {
+	host, _ := api.GetLocalHost(ctx) // the rest of the status is useful without it
+	for _, p := range host.Finishing {
+		command.Row(w, "finishing", fmt.Sprintf("process %d, version %s, open connections: %d, until %s at the latest",
+			p.PID, p.Version, p.Connections, p.Deadline.Local().Format(time.DateTime)))
 	}
 }
 

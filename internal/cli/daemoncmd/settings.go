@@ -12,6 +12,7 @@ import (
 
 	"github.com/cloister-dev/cloister/internal/cli/command"
 	"github.com/cloister-dev/cloister/internal/daemon/config"
+	"github.com/cloister-dev/cloister/internal/daemon/handover"
 	"github.com/cloister-dev/cloister/internal/daemon/systemd"
 )
 
@@ -29,6 +30,8 @@ type settings struct {
 	keepLast bool
 	// inPod marks a daemon of the Helm chart. A server then omits the banner, whose credentials must not reach a pod's log.
 	inPod bool
+	// predecessor is set if this process replaces a running daemon.
+	predecessor *handover.Predecessor
 }
 
 func (s *settings) unit() systemd.Unit { return systemd.Unit(s.at.Unit).UnlessOwn() }

@@ -122,6 +122,9 @@ func needRoot(c *cobra.Command, r daemon.Roles) error {
 func (dc commands) startForeground(c *cobra.Command, s *settings, r daemon.Roles, events int) error {
 	systemd.AbortOnCrash(dc.Environ)
 	notify := dc.showStart(command.NewProgress(dc.Err))
+	if s.predecessor != nil {
+		notify = func(daemon.Event) {} // the banner is not for the log
+	}
 	if events != 0 {
 		syscall.CloseOnExec(events)
 		notify = sendEvents(os.NewFile(uintptr(events), "start events"))
@@ -142,7 +145,8 @@ func (dc commands) startForeground(c *cobra.Command, s *settings, r daemon.Roles
 			}
 			notify(e)
 		},
-		Reload: func() (*config.Config, error) { return s.at.Load(s.start, dc.Environ) },
+		Reload:    func() (*config.Config, error) { return s.at.Load(s.start, dc.Environ) },
+		Successor: dc.successorOf(s), Predecessor: s.predecessor,
 	})
 	if errors.Is(err, store.ErrRemoved) {
 		return &command.UsageError{Err: err} // systemd does not retry this exit code

@@ -187,6 +187,7 @@ type Config struct {
 	LogFormat       string        `name:"log-format" help:"log format: auto (text on a terminal, otherwise JSON), text or json"`
 	OTLPEndpoint    string        `name:"otlp-endpoint" help:"OTLP/HTTP endpoint for OpenTelemetry traces; empty disables tracing"`
 	ShutdownGrace   time.Duration `name:"shutdown-grace" help:"how long in-flight requests may continue during shutdown; streams, such as command output, are closed immediately"`
+	ReloadGrace     time.Duration `name:"reload-grace" help:"how long the previous process may finish its open connections, such as running commands, after a reload or an upgrade"`
 	ProxyDrainDelay time.Duration `name:"proxy-drain-delay" help:"how long a stopping proxy continues to accept connections while /readyz returns 503, so that load balancers can remove it; a second signal skips the delay (cloister proxy only)"`
 	EventRetention  time.Duration `name:"events-kept" help:"retention period of events"`
 	MaxEvents       int           `name:"events-kept-count" help:"maximum number of stored events"`
@@ -242,7 +243,7 @@ func Default() *Config {
 		NodeHeartbeat: 2 * time.Second, NodeDownAfter: 15 * time.Second,
 		DockerForwarding: true, SandboxConnections: 4096,
 		NetworkRange: "10.231.0.0/16", OverlayRange: "10.176.0.0/12", OverlayAddr: ":3006", MemberAddr: ":3007", NetworkDeny: []string{"10.0.0.0/8", "100.64.0.0/10", "172.16.0.0/12", "192.168.0.0/16"},
-		LogLevel: "info", LogFormat: "auto", ShutdownGrace: 10 * time.Second, ShutdownDeadline: types.DefaultEvacuationDeadline, ProxyDrainDelay: 5 * time.Second,
+		LogLevel: "info", LogFormat: "auto", ShutdownGrace: 10 * time.Second, ReloadGrace: 6 * time.Hour, ShutdownDeadline: types.DefaultEvacuationDeadline, ProxyDrainDelay: 5 * time.Second,
 		EventRetention: types.DefaultEventRetention, MaxEvents: types.DefaultMaxEvents, AuditRetention: 365 * 24 * time.Hour, AuditSize: 1 << 30,
 	}
 }

@@ -89,6 +89,11 @@ func (h Host) Locate(flags *pflag.FlagSet, environ []string) Location {
 // Variables returns the names of the settings in the unit's environment file.
 func (l Location) Variables() []string { return Start{Variables: l.variables}.Names() }
 
+// IsUnitVariable reports whether a NAME=VALUE pair is a setting from the unit's environment file.
+func (l Location) IsUnitVariable(pair string) bool {
+	return strings.HasPrefix(pair, "CLOISTER_") && slices.Contains(l.variables, pair)
+}
+
 // IgnoredVariables describes the lines of the main unit's environment file that have no effect.
 func (h Host) IgnoredVariables() []string {
 	text, _ := os.ReadFile(h.Root + VariablesFile) // it is optional

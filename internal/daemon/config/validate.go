@@ -232,6 +232,9 @@ func (c *Config) validateOperation() error {
 	if c.ShutdownGrace < 0 {
 		errs = append(errs, fmt.Errorf("shutdown-grace %s: must be 0 or more", c.ShutdownGrace))
 	}
+	if c.ReloadGrace < 0 {
+		errs = append(errs, fmt.Errorf("reload-grace %s: must be 0 or more", c.ReloadGrace))
+	}
 	if c.ProxyDrainDelay < 0 || c.ProxyDrainDelay > maxDrainDelay {
 		errs = append(errs, fmt.Errorf("proxy-drain-delay %s: must be 0s to %s", c.ProxyDrainDelay, maxDrainDelay))
 	}

@@ -121,6 +121,33 @@ func (l *Lock) write() error {
 // Release unlocks the directory.
 func (l *Lock) Release() { _ = lockfile.Release(l.file) } // nothing can be done about an error
 
+// File returns the locked file, which a successor inherits.
+func (l *Lock) File() *os.File { return l.file }
+
+// Adopt returns the lock of an inherited file, and records this process as its holder.
+func Adopt(f *os.File, dir, version string) (*Lock, error) {
+	l := &Lock{file: f, Holder: Holder{PID: os.Getpid(), Since: time.Now().UTC().Truncate(time.Second), Version: version, Node: readHolder(dir).Node}}
+	return l, l.write()
+}
+
+// Leave leaves the lock to the other process that has its file. Release then has no effect.
+func (l *Lock) Leave() { _ = l.file.Close() } // the holder was written synchronously
+
+// Reclaim records this process as the holder again, after its successor has failed.
+func (l *Lock) Reclaim() error { return errors.Join(lockfile.Try(l.file), l.write()) }
+
+// HeldBy returns the data directory that a process has locked, or "".
+func HeldBy(pid int) string {
+	files, _ := filepath.Glob(fmt.Sprintf("/proc/%d/fd/*", pid)) // the pattern is valid
+	for _, file := range files {
+		path, _ := os.Readlink(file) // it may have been closed
+		if dir := filepath.Dir(path); path == LockPath(dir) && readHolder(dir).PID == pid {
+			return dir
+		}
+	}
+	return ""
+}
+
 // HolderOf returns the process that has locked the data directory. If it is not locked, HolderOf returns the last known holder and false.
 func HolderOf(dir string) (Holder, bool) {
 	f, err := os.Open(LockPath(dir))

@@ -30,7 +30,7 @@ const maxBinary = 1 << 30
 
 // Status is the state of a daemon.
 type Status struct {
-	// Host has a Digest and an Obstacle only if the request has the query parameter "plan".
+	// Host has a Digest, an Obstacle and Reloads only if the request has the query parameter "plan".
 	Host Host `json:"host"`
 	// Busy is true while a job is in progress. Last is the result of the last finished one.
 	Busy bool   `json:"busy"`
@@ -49,6 +49,8 @@ type AgentConfig struct {
 	StopTimeout time.Duration
 	// Describe sets Unready, VMs and Host.Commands.
 	Describe func(*Status)
+	// Reloads, which may be nil, reports whether the daemon can reload.
+	Reloads func(context.Context) bool
 }
 
 // Agent upgrades the daemon that it runs in. It runs any binary that it receives, so its caller must admit only root and servers.
@@ -84,6 +86,7 @@ func (a *Agent) status(ctx context.Context, plan bool) (st Status, err error) {
 	a.cfg.Describe(&st)
 	if plan {
 		st.Host.Obstacle = a.obstacle(ctx)
+		st.Host.Reloads = a.cfg.Reloads != nil && a.cfg.Reloads(ctx)
 		st.Host.Digest, err = a.digest()
 	}
 	return st, err
@@ -183,7 +186,7 @@ func (a *Agent) start(ctx context.Context, req request) error {
 	j := Job{
 		ID: req.ID, DataDir: a.cfg.DataDir, Binary: a.binary, Staged: a.staged(), Version: req.Version,
 		Unit: systemd.Of(context.WithoutCancel(ctx), os.Getpid()), Args: []string{"resume", "--data-dir", a.cfg.DataDir},
-		Timeout: req.Timeout, StopTimeout: a.cfg.StopTimeout,
+		Timeout: req.Timeout, StopTimeout: a.cfg.StopTimeout, Reload: true,
 	}
 	if err := j.Prepare(); err != nil {
 		return err

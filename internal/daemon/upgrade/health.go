@@ -18,7 +18,8 @@ const observeTimeout = 30 * time.Second
 
 // baseline is what a daemon had before its restart, and must have afterwards.
 type baseline struct {
-	at time.Time
+	at  time.Time
+	pid int
 	// members are the ready nodes and proxies, by ID. Their values are for messages.
 	members   map[string]string
 	sandboxes []string
@@ -39,6 +40,7 @@ func observe(ctx context.Context, dataDir string, alone bool) baseline {
 		b.members, _ = readyMembers(ctx, api)
 	}
 	holder, _ := datadir.HolderOf(dataDir)
+	b.pid = holder.PID
 	for s, err := range api.WithProject(types.AllProjects).AllSandboxes(ctx, client.ListSandboxesOptions{States: []string{"running", "paused"}, Limit: 1000}) {
 		if err == nil && (s.NodeID == string(holder.Node) || b.members[s.NodeID] != "") {
 			b.sandboxes = append(b.sandboxes, s.ID)

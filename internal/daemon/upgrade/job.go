@@ -46,6 +46,8 @@ type Job struct {
 	// Timeout is how long a daemon may take to start and become healthy, and StopTimeout how long it may take to stop.
 	Timeout     time.Duration `json:"timeout"`
 	StopTimeout time.Duration `json:"stop_timeout"`
+	// Reload lets the running daemon start its successor, if it can. That retains its command line, so Unit and Args must be unchanged.
+	Reload bool `json:"reload,omitempty"`
 	// AddressChanges means that a server's members cannot reconnect until they get its new address.
 	AddressChanges bool `json:"address_changes,omitempty"`
 
@@ -150,7 +152,7 @@ func (j *Job) run(ctx context.Context) error {
 			return errors.Join(fmt.Errorf("replace the binary: %w", err), j.restore())
 		}
 	}
-	return j.conclude(ctx, before, j.restart(ctx, func(ctx context.Context) error { return checkHealth(ctx, j.DataDir, j.Version, before) }))
+	return j.conclude(ctx, before, j.replace(ctx, func(ctx context.Context) error { return checkHealth(ctx, j.DataDir, j.Version, before) }))
 }
 
 // conclude ends the job. cause is why the new version is not healthy, or nil.
@@ -163,11 +165,31 @@ func (j *Job) conclude(ctx context.Context, before baseline, cause error) error 
 	err := j.restore()
 	if err == nil {
 		j.Timeout = max(j.Timeout, DefaultTimeout) // a timeout that was too short must not also fail the rollback
-		err = j.restart(ctx, func(ctx context.Context) error { return checkVersion(ctx, j.DataDir, j.Previous) })
+		err = j.rollBack(ctx, before)
 	}
 	if err != nil {
 		return fmt.Errorf("the rollback to %s failed: %w\nversion %s did not become healthy: %w", j.Previous, err, j.Version, cause)
 	}
 	before.awaitMembers(ctx, j.DataDir)
 	return fmt.Errorf("rolled back to %s, because %s did not become healthy: %w", j.Previous, j.Version, cause)
+}
+
+// rollBack makes the restored binary run. After a failed reload, its process has never stopped.
+func (j *Job) rollBack(ctx context.Context, before baseline) error {
+	check := func(ctx context.Context) error { return checkVersion(ctx, j.DataDir, j.Previous) }
+	if !j.Reload {
+		return j.restart(ctx, check)
+	}
+	var err error
+	if h, running := datadir.HolderOf(j.DataDir); running && h.PID == before.pid {
+		within, cancel := context.WithTimeout(ctx, j.Timeout)
+		defer cancel()
+		err = j.awaitHolder(within, check)
+	} else {
+		err = j.replace(ctx, check)
+	}
+	if err != nil && j.Reload {
+		return j.restart(ctx, check)
+	}
+	return err
 }

@@ -29,6 +29,8 @@ type Host struct {
 	Unreachable bool `json:"unreachable,omitempty"`
 	// Commands is the number of commands that SDKs run through its proxy. A daemon before 0.5 omits it.
 	Commands *int `json:"commands,omitempty"`
+	// Reloads means that an upgrade leaves those commands open.
+	Reloads bool `json:"reloads,omitempty"`
 	// Obstacle says why an Agent cannot upgrade the host, and what to do instead.
 	Obstacle string `json:"obstacle,omitempty"`
 }

@@ -75,7 +75,7 @@ func (rl Relay) describe(ctx context.Context, h *Host) {
 	switch err := (endpoint{rl.Client(*h), Path}).call(ctx, http.MethodGet, url.Values{"plan": {"true"}}, nil, &st); {
 	case err == nil:
 		h.Version, h.Architecture, h.Digest, h.Obstacle = st.Host.Version, st.Host.Architecture, st.Host.Digest, st.Host.Obstacle
-		h.Commands = st.Host.Commands
+		h.Commands, h.Reloads = st.Host.Commands, st.Host.Reloads
 	case errors.Is(err, errdefs.ErrUnsupported):
 		h.Obstacle = "its version cannot receive a binary: replace its binary and restart it, or use `cloister install`"
 	case errors.Is(err, errdefs.ErrUnavailable):

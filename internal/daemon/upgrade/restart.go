@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/http"
+	"net/url"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -12,6 +14,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/daemon/datadir"
 	"github.com/cloister-dev/cloister/internal/daemon/systemd"
 	"github.com/cloister-dev/cloister/internal/lib/retry"
@@ -19,6 +22,66 @@ import (
 
 // stableFor is how long a daemon must pass its health check, so that a crash right after the start counts as a failure.
 const stableFor = 2 * time.Second
+
+// ReloadPath is where a daemon's Unix socket serves Reload.
+const ReloadPath = "/daemon/reload"
+
+// Reload replaces the running daemon with a process of the installed binary, which has timeout to become ready.
+// Errors: ErrUnsupported if the daemon needs a restart instead, ErrConflict if it continues unchanged, ErrUnavailable.
+func Reload(ctx context.Context, dataDir string, timeout time.Duration) error {
+	var result ReloadResult
+	switch err := local(dataDir, ReloadPath).call(ctx, http.MethodPost, url.Values{"timeout": {timeout.String()}}, nil, &result); {
+	case errors.Is(err, errdefs.ErrUnavailable):
+		return err
+	case err != nil:
+		return errdefs.Unsupportedf("the daemon predates 0.6 or is not in a cluster yet: restart it")
+	case result.Obstacle != "":
+		return errdefs.Unsupportedf("%s", result.Obstacle)
+	case result.Error != "":
+		awaitReady(ctx, dataDir, timeout)
+		return errdefs.Conflictf("%s", result.Error)
+	}
+	return nil
+}
+
+// awaitReady waits for a daemon that starts again after its successor has failed.
+func awaitReady(ctx context.Context, dataDir string, timeout time.Duration) {
+	ctx, cancel := context.WithTimeout(ctx, min(timeout, observeTimeout))
+	defer cancel()
+	for again := true; again; again = retry.Wait(ctx, pollInterval) {
+		if st, err := localAgent(dataDir).status(ctx); err != nil || st.Unready == "" {
+			return
+		}
+	}
+}
+
+// ReloadResult is the response at ReloadPath. It is empty after a success.
+type ReloadResult struct {
+	// Obstacle says why the daemon cannot reload, and Error why the attempt has failed.
+	Obstacle string `json:"obstacle,omitempty"`
+	Error    string `json:"error,omitempty"`
+}
+
+// reloadAllowance is how long a daemon may take to step down and finish its requests before its successor starts.
+const reloadAllowance = 2 * time.Minute
+
+// replace makes the installed binary run, if possible without a restart, and waits until check passes.
+func (j *Job) replace(ctx context.Context, check func(context.Context) error) error {
+	if j.Reload {
+		within, cancel := context.WithTimeout(ctx, j.Timeout+j.StopTimeout+reloadAllowance)
+		defer cancel()
+		switch err := Reload(within, j.DataDir, j.Timeout); {
+		case err == nil:
+			within, cancel := context.WithTimeout(ctx, j.Timeout)
+			defer cancel()
+			return j.awaitHolder(within, check)
+		case errors.Is(err, errdefs.ErrConflict):
+			return err
+		}
+		j.Reload = false // the daemon is too old or does not respond
+	}
+	return j.restart(ctx, check)
+}
 
 // restart stops whatever runs on the data directory, starts the installed binary, and waits until check passes.
 func (j *Job) restart(ctx context.Context, check func(context.Context) error) error {
@@ -37,6 +100,11 @@ func (j *Job) restart(ctx context.Context, check func(context.Context) error) er
 		}
 		return err
 	}
+	return j.awaitHolder(ctx, check)
+}
+
+// awaitHolder is awaitStable for the daemon that has the data directory now.
+func (j *Job) awaitHolder(ctx context.Context, check func(context.Context) error) error {
 	started, _ := datadir.HolderOf(j.DataDir)
 	return awaitStable(ctx, check, func() bool {
 		now, running := datadir.HolderOf(j.DataDir)

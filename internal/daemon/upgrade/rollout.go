@@ -113,8 +113,10 @@ func (r *Rollout) upgrade(ctx context.Context, h Host) error {
 	if err := r.send(ctx, h, req); err != nil {
 		return err
 	}
-	if err := r.agent(h).awaitCommands(ctx, r.WaitCommands, func(text string) { r.Notify(h, text) }); err != nil {
-		return err
+	if r.WaitCommands > 0 || !h.Reloads {
+		if err := r.agent(h).awaitCommands(ctx, r.WaitCommands, func(text string) { r.Notify(h, text) }); err != nil {
+			return err
+		}
 	}
 	if err := r.awaitQuorum(ctx, h); err != nil {
 		return err
@@ -130,7 +132,11 @@ func (r *Rollout) upgrade(ctx context.Context, h Host) error {
 			return err
 		}
 	}
-	r.Notify(h, "restarting; sandboxes continue to run")
+	if h.Reloads {
+		r.Notify(h, "reloading; sandboxes and open commands continue")
+	} else {
+		r.Notify(h, "restarting; sandboxes continue to run")
+	}
 	err := r.agent(h).call(ctx, http.MethodPost, req.query(), nil, new(Status))
 	if err != nil && !errors.Is(err, errdefs.ErrUnavailable) { // the daemon may stop before its response arrives
 		return err

@@ -29,7 +29,7 @@ func UpdateUnit(ctx context.Context) error {
 
 // isOutdated reports whether a unit differs from the current one, and only in settings as a release has written them.
 func isOutdated(unit, current string) bool {
-	superseded := []string{"After=network-online.target", "ExecReload=kill -HUP $MAINPID"}
+	superseded := []string{"After=network-online.target", "ExecReload=kill -HUP $MAINPID", "ExecReload=/bin/sh -c 'kill -HUP $MAINPID'"}
 	have, want := directives(unit), directives(current)
 	return !slices.Equal(have, want) && slices.EqualFunc(have, want, func(a, b string) bool { return a == b || slices.Contains(superseded, a) })
 }

@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/cloister-dev/cloister/internal/daemon"
+	"github.com/cloister-dev/cloister/internal/daemon/datadir"
 	"github.com/cloister-dev/cloister/internal/daemon/systemd"
 	"github.com/cloister-dev/cloister/internal/daemon/upgrade"
 	"github.com/cloister-dev/cloister/internal/installer"
@@ -35,6 +36,9 @@ func (w *worker) upgradeWith(ctx context.Context, steps []string) error {
 		job.Unit = w.unit()
 	}
 	steps = slices.DeleteFunc(slices.Clone(steps), func(s string) bool { return s == installer.StepRestart })
+	if h, _ := datadir.HolderOf(w.cfg.DataDir); job.Unit != "" && systemd.Of(ctx, h.PID) == job.Unit { // the other steps can change how it starts
+		job.Reload = !slices.ContainsFunc(steps, func(s string) bool { return s != installer.StepProgram })
+	}
 	if w.request.Colocated && !isInstalled() { // its node, which has the same binary, is upgraded later
 		steps = slices.Insert(steps, 0, installer.StepProgram)
 	}

@@ -87,6 +87,16 @@ func (d *Drainer) Handler(h http.Handler) http.Handler {
 	})
 }
 
+// Dismiss asks the client of a request to use a new connection for later ones, and leaves its open requests alone. A Drainer's HTTP/2
+// connection gets the advance GOAWAY. net/http turns "Connection: close" into an ordinary one.
+func Dismiss(w http.ResponseWriter, r *http.Request) {
+	if c, ok := r.Context().Value(connKey{}).(*drainConn); ok && isClosed(c.multiplexed) {
+		c.goAway()
+	} else if r.Header.Get("Upgrade") == "" {
+		w.Header().Set("Connection", "close")
+	}
+}
+
 // Drain refuses new connections, and waits until the wanted clients have closed theirs. It can be called once.
 func (d *Drainer) Drain(ctx context.Context) {
 	close(d.draining)

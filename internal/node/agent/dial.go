@@ -180,9 +180,40 @@ func (in *instance) untrack(t trackedConn) {
 func (in *instance) closeConns() {
 	in.mu.Lock()
 	conns := in.conns
-	in.conns, in.closed = nil, true
+	in.conns, in.closed, in.everClosed = nil, true, true
 	in.mu.Unlock()
 	for t := range conns {
 		t.abort()
 	}
+}
+
+// Connected returns the sandboxes that have connections. Those outlast Run.
+func (a *Agent) Connected() (ids []types.SandboxID) {
+	for _, in := range a.instances() {
+		in.mu.Lock()
+		if len(in.conns) > 0 {
+			ids = append(ids, in.id)
+		}
+		in.mu.Unlock()
+	}
+	return ids
+}
+
+// Disconnect closes the connections into a sandbox, after Run has returned.
+func (a *Agent) Disconnect(id types.SandboxID) {
+	if in, ok := a.get(id); ok {
+		in.closeConns()
+	}
+}
+
+// HasDisconnected reports whether a sandbox has paused, stopped or left since this agent started. The connections of earlier agents must
+// then close too.
+func (a *Agent) HasDisconnected(id types.SandboxID) bool {
+	in, ok := a.get(id)
+	if !ok {
+		return true
+	}
+	in.mu.Lock()
+	defer in.mu.Unlock()
+	return in.everClosed
 }

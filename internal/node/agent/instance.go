@@ -32,6 +32,7 @@ type instance struct {
 	rec         journal.Record // as last written to the journal
 	conns       map[trackedConn]struct{}
 	closed      bool             // no new connections: the sandbox is stopping or has stopped
+	everClosed  bool             // closed has been set in this process
 	exit        *engine.Exit     // set when the guest has exited on its own
 	incarnation int              // numbers the sandbox's guests; watchers of earlier guests are ignored
 	dirty       bool             // it is paused or migrating, and its guest or network may still exist

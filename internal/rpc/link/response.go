@@ -62,6 +62,15 @@ func encodeResponse(err error) []byte {
 	return append(b, text...)
 }
 
+// WriteResponse sends the result of a request on a connection that is not a link. ReadResponse receives it.
+func WriteResponse(w io.Writer, result error) error {
+	_, err := w.Write(encodeResponse(result))
+	return err
+}
+
+// ReadResponse returns nil, a *RemoteError, or the failure of the connection.
+func ReadResponse(r io.Reader) error { return readResponse(r) }
+
 // readResponse reads exactly one response. It returns a *RemoteError for an error response.
 func readResponse(r io.Reader) error {
 	var head [responseHead]byte
