@@ -125,6 +125,7 @@ func TestReload(t *testing.T) {
 	}
 	stopCreates()
 	hasAll(t, mustRun(t, host, "status"), 0, 0, fmt.Sprintf("finishing process %d,", first))
+	hasAll(t, mustRun(t, host, "status", "-o", "json"), 0, 0, fmt.Sprintf(`"pid": %d,`, first))
 	out, code := host.Run(t.Context(), "sh", "-c", `"$0" down --wait-commands 1s --data-dir "$1" 2>&1`, harness.Binary(t), host.DataDir())
 	hasAll(t, out, code, 6, "open SDK commands", "keeps running")
 	finishSDK()

@@ -47,16 +47,26 @@ func (cc clusterCommands) statusCommand() *cobra.Command {
 			if again {
 				return cc.welcome(c.Context(), cn, st)
 			}
-			return cc.Print(st, func(w io.Writer) {
-				if printStatus(c.Context(), w, cn.API, st); cn.Local {
-					finishingRows(c.Context(), w, cn.API)
-				}
+			var host client.LocalHost
+			if cn.Local {
+				host, _ = cn.API.GetLocalHost(c.Context()) // the rest of the status is useful without it
+			}
+			return cc.Print(hostStatus{st, host.Finishing}, func(w io.Writer) {
+				printStatus(c.Context(), w, cn.API, st)
+				finishingRows(w, host.Finishing)
 			})
 		},
 	}
 	c.Flags().BoolVar(&again, "welcome", false, "show the usage instructions that 'cloister install' printed")
 	of.flags(c)
 	return c
+}
+
+// hostStatus is the output of the status command.
+type hostStatus struct {
+	client.Status
+
+	Finishing []client.FinishingProcess `json:"finishing,omitempty"`
 }
 
 func printStatus(ctx context.Context, w io.Writer, api *client.Client, st client.Status) {
@@ -77,9 +87,8 @@ func printStatus(ctx context.Context, w io.Writer, api *client.Client, st client
 }
 
 // finishingRows list this host's earlier daemons that still have connections.
-func finishingRows(ctx context.Context, w io.Writer, api *client.Client) {
-	host, _ := api.GetLocalHost(ctx) // the rest of the status is useful without it
-	for _, p := range host.Finishing {
+func finishingRows(w io.Writer, finishing []client.FinishingProcess) {
+	for _, p := range finishing {
 		command.Row(w, "finishing", fmt.Sprintf("process %d, version %s, open connections: %d, until %s at the latest",
 			p.PID, p.Version, p.Connections, p.Deadline.Local().Format(time.DateTime)))
 	}
