@@ -12,6 +12,7 @@
 //   - A resume races with a report of the pause or of the new run: reservations for existing sandboxes have their IDs, so each sandbox
 //     counts once.
 //   - A sandbox moves: it counts as it did before the move.
+//   - A sandbox is interrupted: it counts as running, so its resume needs no further quota.
 //   - A node is lost: its sandboxes do not count, so that they can be replaced. They count again if the node returns, even beyond
 //     the quota. New sandboxes are then rejected until usage drops.
 //   - The server restarts: it knows no sandboxes until the nodes report. Callers wait for that before they take a reservation.

@@ -68,17 +68,21 @@ func (b *Tracker) TryTake(ask Request) *Reservation {
 	return &Reservation{tracker: b, req: ask}
 }
 
-// Fits reports whether a new sandbox fits its quotas now, and whether it would if nothing else used them.
+// Fits reports whether a request fits its quotas now, and whether it would if nothing else used them.
 func (b *Tracker) Fits(ask Request) (now, ever bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	want := types.QuotaUse{Sandboxes: 1, Resources: ask.Size}
+	h, had := b.sandboxes[ask.Sandbox]
+	if had {
+		ask.User = h.user
+	}
+	want := types.QuotaUse{Sandboxes: 1, Resources: ask.Size}.Sub(h.use())
 	now = true
 	for _, a := range b.accounts(ask.Project, ask.User) {
-		if check(a.owner, a.quota, types.QuotaUse{}, want) != nil {
+		if check(a.owner, a.quota, h.use(), want) != nil {
 			return false, false
 		}
-		now = now && check(a.owner, a.quota, a.used, want) == nil && a.creates.wait(a.quota.CreatesPerMinute) == 0
+		now = now && check(a.owner, a.quota, a.used, want) == nil && (ask.Sandbox != "" || a.creates.wait(a.quota.CreatesPerMinute) == 0)
 	}
 	return now, true
 }

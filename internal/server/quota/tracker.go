@@ -51,6 +51,8 @@ type level int
 const (
 	nothing level = iota
 	disk
+	// kept is the level of an interrupted sandbox. It counts like all in quotas, and like disk in the metered usage.
+	kept
 	all
 )
 
@@ -69,7 +71,7 @@ type sandboxUsage struct {
 }
 
 func (h sandboxUsage) use() types.QuotaUse {
-	if h.reservations > 0 {
+	if h.reservations > 0 || h.known == kept {
 		h.known, h.size = all, larger(h.size, h.wanted)
 	}
 	return h.indexed()
@@ -84,7 +86,7 @@ func (h sandboxUsage) indexed() types.QuotaUse {
 	switch h.known {
 	case all:
 		return types.QuotaUse{Sandboxes: 1, Resources: h.size}
-	case disk:
+	case disk, kept:
 		return types.QuotaUse{Resources: types.Resources{DiskBytes: max(h.size.DiskBytes, h.saved)}}
 	case nothing:
 	}
@@ -191,6 +193,9 @@ func (b *Tracker) Observe(box *types.Sandbox) {
 	if box.Recoverable() {
 		next.known, next.saved = disk, box.RecoveryPoint.Bytes
 	}
+	if next.known == disk && box.Interrupted {
+		next.known = kept
+	}
 	if next.known == nothing {
 		if !had {
 			return
@@ -223,7 +228,7 @@ func levelOf(s types.SandboxState, before level) level {
 	case types.StatePaused, types.StateStopped:
 		return disk
 	case types.StateMigrating:
-		if before == disk {
+		if before == disk || before == kept {
 			return disk
 		}
 		return all // also if its previous state is unknown

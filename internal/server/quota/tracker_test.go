@@ -344,3 +344,25 @@ func BenchmarkPlace(b *testing.B) {
 	}
 	b.ReportMetric(float64(b.Elapsed().Nanoseconds())/float64(b.N)/300_000, "of-0.3ms")
 }
+
+func TestInterruptedSandboxKeepsItsQuota(t *testing.T) {
+	b := NewTracker()
+	b.Set("course", types.Quota{Sandboxes: 1})
+	for _, id := range []types.SandboxID{"a", "b"} {
+		interrupted := box(id, types.StatePaused)
+		interrupted.Interrupted = true
+		b.Observe(interrupted)
+	}
+	if now, _ := b.Fits(Request{Project: "course", Size: small()}); now {
+		t.Error("a create fits beside the interrupted sandboxes")
+	}
+	place, err := b.Take(t.Context(), Request{Project: "course", Size: small(), Sandbox: "a"})
+	if err != nil {
+		t.Fatalf("resume above the quota: %v", err)
+	}
+	place.Cancel()
+	b.Observe(box("a", types.StatePaused))
+	if _, use := b.Of("course"); use.Sandboxes != 1 {
+		t.Errorf("usage after a deliberate pause: %+v", use)
+	}
+}

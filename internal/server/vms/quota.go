@@ -92,7 +92,7 @@ func (vs *Manager) countVM(f *nodeVM) {
 	}
 	rec, _ := vs.cfg.Records.VMOf(f.vm.ID) // nodes do not know the owner
 	vs.cluster.Quotas.Observe(&types.Sandbox{
-		ID: types.SandboxID(f.vm.ID), Project: f.vm.Project, State: state, Resources: sizeWith(&f.vm, f.snapshots), StartedAt: rec.CreatedAt,
+		ID: types.SandboxID(f.vm.ID), Project: f.vm.Project, State: state, Resources: sizeWith(&f.vm, f.snapshots), StartedAt: rec.CreatedAt, Interrupted: f.status.Interrupted,
 		Metadata: map[string]string{types.KeyUser: ownerOf(vs.cluster, &rec)},
 	})
 }

@@ -38,9 +38,10 @@ func (s *Manager) pauseWriters(ctx context.Context, v *types.Volume) {
 	}
 }
 
-// CheckResume returns ErrExhausted if a paused sandbox could write past its project's disk quota.
+// CheckResume returns ErrExhausted if a paused sandbox could write past its project's disk quota. An interrupted one is paused again
+// only if its volume grows, like a running one.
 func (s *Manager) CheckResume(box *types.Sandbox) error {
-	if box.State != types.StatePaused || s.cfg.Records == nil {
+	if box.State != types.StatePaused || box.Interrupted || s.cfg.Records == nil {
 		return nil
 	}
 	for _, m := range box.Volumes {
