@@ -81,12 +81,13 @@ func (a *Agent) Adjust(ctx context.Context, by types.Resources) error {
 
 // withCapacity calls try, and evicts warm sandboxes one at a time while it fails for lack of capacity.
 func (ps *pools) withCapacity(ctx context.Context, request types.Resources, try func() error) error {
-	return ps.WithCapacity(try, func() bool { return ps.evictOne(ctx, request) })
+	return ps.WithCapacity(try, func() bool { return ps.evictOne(ctx, request, journal.Amount{}) })
 }
 
-// evictOne evicts one warm sandbox, which may still be starting. It reports false if evicting all of them would not free enough.
-func (ps *pools) evictOne(ctx context.Context, request types.Resources) bool {
-	if !ps.journal.FitsWithoutWarm(request) {
+// evictOne evicts one warm sandbox, which may still be starting. It reports false if evicting all of them would not free enough. kept
+// is what the request may use of the room for interrupted sandboxes.
+func (ps *pools) evictOne(ctx context.Context, request types.Resources, kept journal.Amount) bool {
+	if ps.journal.Shortfall(request, kept) != "" {
 		return false
 	}
 	if ps.journal.Totals().Warm.Sandboxes == 0 {

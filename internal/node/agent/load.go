@@ -20,6 +20,10 @@ func (a *Agent) loadOf(l *journal.Totals) *agentv1.Load {
 	out := toWireLoad(l, a.used.Now())
 	out.Contention = new(a.guests.cpu.Contention())
 	out.DiskPressure, out.Evacuation = a.disk.Pressure(), agentv1.Evacuation(a.evacuation.Load())
+	if out.GetEvacuation() == agentv1.Evacuation_EVACUATION_UNSPECIFIED { // otherwise they are leaving, and nothing starts here
+		out.Allocated = wire.ResourcesToWire(wire.ResourcesFromWire(out.GetAllocated()).Add(l.Kept.Resources))
+		out.Sandboxes += int32(l.Kept.Sandboxes) //nolint:gosec // far below 2^31
+	}
 	if out.GetDiskPressure() != "" {
 		out.BarredProjects, out.ReserveOpen = a.disk.BlockedProjects()
 	}

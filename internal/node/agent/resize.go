@@ -35,8 +35,8 @@ func (a *Agent) Resize(ctx context.Context, req *agentv1.ResizeRequest) (*agentv
 }
 
 func (sv *saver) checkResize(ctx context.Context, in *instance, size types.Resources, permitted bool) error {
-	r := in.record()
-	var freed journal.Amount
+	r, totals := in.record(), sv.journal.Totals()
+	freed := totals.KeptFor(&r)
 	switch {
 	case size.MilliCPU <= 0 || size.MemoryBytes <= 0:
 		return errdefs.Invalidf("resources %+v: each must be above zero", size)

@@ -198,8 +198,11 @@ func (sv *saver) readmit(ctx context.Context, in *instance, r journal.Record) er
 	if err := sv.memory.CheckStart(resumeRequest(&r)); err != nil {
 		return err
 	}
-	return sv.pools.withCapacity(ctx, r.NeededToResume(), func() error {
+	return sv.pools.WithCapacity(func() error {
 		return sv.apply(ctx, in, r, transition{to: types.StateResuming, within: in.saveTimeout(sv.cfg.CreateTimeout)})
+	}, func() bool {
+		l := sv.journal.Totals()
+		return sv.pools.evictOne(ctx, r.NeededToResume(), l.KeptFor(&r))
 	})
 }
 

@@ -82,6 +82,26 @@ func (r *Record) NeededToResume() types.Resources {
 	return need
 }
 
+// keepsRoom reports whether a sandbox holds no memory, and is about to run again without a request.
+func (r *Record) keepsRoom() bool {
+	return r.Interrupted && !r.Damaged && (r.Inactive() || r.Recoverable())
+}
+
+// KeptFor returns the part of Kept that a sandbox may allocate.
+func (l *Totals) KeptFor(r *Record) Amount {
+	if r.Interrupted {
+		return l.Kept
+	}
+	return Amount{}
+}
+
+// without returns the totals with an amount less allocated.
+func (l *Totals) without(freed Amount) *Totals {
+	out := *l
+	out.Allocated = Amount{Sandboxes: l.Allocated.Sandboxes - freed.Sandboxes, Resources: l.Allocated.Resources.Sub(freed.Resources)}
+	return &out
+}
+
 // shortfall describes the resources that are missing for a request, or returns "" if it fits.
 func (l *Totals) shortfall(request types.Resources, limit int) string {
 	var why []string
@@ -91,21 +111,21 @@ func (l *Totals) shortfall(request types.Resources, limit int) string {
 				what, show(request), show(max(0, capacity-used)), show(capacity), strings.ToLower(what)))
 		}
 	}
-	used := l.Allocated.Resources
+	used, sandboxes := l.Allocated.Resources.Add(l.Kept.Resources), l.Allocated.Sandboxes+l.Kept.Sandboxes
 	lack("memory", request.MemoryBytes, used.MemoryBytes, l.Capacity.MemoryBytes, types.FormatBytes)
 	lack("CPU", request.MilliCPU, used.MilliCPU, l.Capacity.MilliCPU, showCores)
 	lack("disk", request.DiskBytes, used.DiskBytes, l.Capacity.DiskBytes, types.FormatBytes)
 	if request.DiskBytes > l.Capacity.DiskBytes {
 		why = append(why, "only the space above reserved-disk counts: free disk space, or lower that setting")
 	}
-	if limit > 0 && l.Allocated.Sandboxes >= limit {
-		why = append(why, fmt.Sprintf("sandboxes: %d of at most %d exist (setting max-sandboxes)", l.Allocated.Sandboxes, limit))
+	if limit > 0 && sandboxes >= limit {
+		why = append(why, fmt.Sprintf("sandboxes: %d of at most %d exist (setting max-sandboxes)", sandboxes, limit))
 	}
 	if len(why) == 0 {
 		return ""
 	}
 	return fmt.Sprintf("%s; %d sandboxes are allocated, %d of them warm",
-		strings.Join(why, "; "), l.Allocated.Sandboxes, l.Warm.Sandboxes)
+		strings.Join(why, "; "), sandboxes, l.Warm.Sandboxes)
 }
 
 // Fits reports whether a sandbox of the given size would be admitted now.
@@ -114,19 +134,12 @@ func (j *Journal) Fits(request types.Resources) bool {
 	return l.shortfall(request, j.opt.MaxSandboxes) == ""
 }
 
-// FitsWithoutWarm reports whether a sandbox of the given size would be admitted if every warm one were gone.
-func (j *Journal) FitsWithoutWarm(request types.Resources) bool {
-	return j.Shortfall(request, Amount{}) == ""
-}
-
 // Shortfall describes what a sandbox of the given size would lack if every warm one and a further amount were gone, or returns "".
 func (j *Journal) Shortfall(request types.Resources, freed Amount) string {
 	l := j.Totals()
-	l.Allocated = Amount{
-		Sandboxes: l.Allocated.Sandboxes - l.Warm.Sandboxes - freed.Sandboxes, Resources: l.Allocated.Resources.Sub(l.Warm.Resources).Sub(freed.Resources),
-	}
-	l.Warm = Amount{}
-	return l.shortfall(request, j.opt.MaxSandboxes)
+	rest := l.without(l.Warm).without(freed)
+	rest.Warm = Amount{}
+	return rest.shortfall(request, j.opt.MaxSandboxes)
 }
 
 func showCores(n int64) string { return fmt.Sprintf("%.2f cores", float64(n)/1000) }

@@ -131,7 +131,7 @@ func (j *Journal) identify(ctx context.Context) error {
 
 // sum computes the totals from the records. They are never stored, so they cannot drift.
 func (j *Journal) sum(ctx context.Context) error {
-	l := &Totals{Capacity: j.opt.Capacity, Version: time.Now().UnixNano()} // above that of an earlier process
+	l := &Totals{Capacity: j.opt.Capacity, MaxKept: j.opt.Capacity, Version: time.Now().UnixNano()} // above that of an earlier process
 	var ack string
 	err := j.conn.QueryRowContext(ctx, "SELECT value FROM meta WHERE key = 'acknowledged'").Scan(&ack)
 	if err != nil && !errors.Is(err, sql.ErrNoRows) {
@@ -165,12 +165,15 @@ func (j *Journal) sum(ctx context.Context) error {
 
 // count adds a record to the totals if sign is 1, and subtracts it if sign is -1.
 func (l *Totals) count(r *Record, sign int) {
-	if r.State.Ended() {
-		return
-	}
 	change := Amount.add
 	if sign < 0 {
 		change = Amount.sub
+	}
+	if r.keepsRoom() && r.NeededToResume().Fits(l.MaxKept) {
+		l.Kept = change(l.Kept, r.NeededToResume())
+	}
+	if r.State.Ended() {
+		return
 	}
 	held := r.Held()
 	l.Allocated = change(l.Allocated, held)

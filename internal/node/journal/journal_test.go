@@ -82,7 +82,7 @@ func verify(tb testing.TB, j *Journal) {
 	}
 	got := j.Totals()
 	want := Totals{
-		Capacity: got.Capacity, Sequence: got.Sequence, Acknowledged: got.Acknowledged, Oldest: got.Oldest, Version: got.Version,
+		Capacity: got.Capacity, MaxKept: got.MaxKept, Sequence: got.Sequence, Acknowledged: got.Acknowledged, Oldest: got.Oldest, Version: got.Version,
 	}
 	for i := range recs {
 		want.count(&recs[i], 1)

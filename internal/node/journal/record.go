@@ -199,6 +199,10 @@ type Totals struct {
 	Allocated Amount
 	// Paused is the number of sandboxes that are paused, or migrating while paused.
 	Paused int
+	// Kept is what the interrupted sandboxes need to run again. Only they may allocate it. With Allocated, it can exceed the capacity.
+	Kept Amount
+	// MaxKept is the capacity when the journal was opened. A larger sandbox would only block the node, so it keeps nothing.
+	MaxKept types.Resources
 	// Warm covers the unclaimed warm sandboxes.
 	Warm Amount
 	// Creating is the number of sandboxes that are being created for requests.

@@ -15,6 +15,9 @@ func (p *rules) evaluate(n *Node, r *Request) Verdict {
 		v.MaxSandboxes, v.RunQueue = n.MaxSandboxes, n.RunQueue
 		v.Slowdown, v.Arriving = n.slowdown(), n.arriving(r.Now)
 	}
+	if r.Resources.MemoryBytes == 0 { // interrupted sandboxes can overbook a node that has room for files
+		v.Free.MilliCPU, v.Free.MemoryBytes = max(0, v.Free.MilliCPU), max(0, v.Free.MemoryBytes)
+	}
 	taint, against := untolerated(n.Taints, r.Tolerations)
 	missing, lacks := r.Selector.missing(n.Labels)
 	hasImage := n.hasImage(r.Image)
