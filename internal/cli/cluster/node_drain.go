@@ -121,6 +121,9 @@ func printDrainResult(w io.Writer, n client.Node) {
 		}
 	default:
 		command.Row(w, fmt.Sprintf("node %s drained: %s", n.Name, drainTotals(n.Drain)))
+		for _, f := range n.Drain.Failed {
+			command.Row(w, "sandbox "+f.ID+": "+f.Reason)
+		}
 	}
 }
 

@@ -31,6 +31,11 @@ func (r *Reservation) ID() uint64 { return r.id }
 // Node returns the node on which the reservation holds room, or "".
 func (r *Reservation) Node() types.NodeID { return r.node }
 
+// Covers reports whether the reservation, which may be nil, holds room of at least a size.
+func (r *Reservation) Covers(size types.Resources) bool {
+	return r != nil && r.node != "" && size.Fits(r.size)
+}
+
 // NewReservation returns a reservation that holds nothing yet.
 func (f *NodeTable) NewReservation() *Reservation { return &Reservation{table: f} }
 
@@ -128,6 +133,23 @@ func (r *Reservation) Take(node types.NodeID, ask scheduler.Request) bool {
 		r.hold(was.node, was.size, was.runs)
 	}
 	return false
+}
+
+// TakeRoom reserves room on a sandbox's own node, where only the capacity matters. ever is false if the sandbox exceeds the whole node.
+// The reservation must hold nothing.
+func (r *Reservation) TakeRoom(node types.NodeID, size types.Resources) (now, ever bool) {
+	f := r.table
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	i, known := f.at[node]
+	if !known {
+		return false, false
+	}
+	v := scheduler.Explain(scheduler.Snapshot{Nodes: f.views[i : i+1], Policy: f.policy}, scheduler.Request{Resources: size}).Verdicts[0]
+	if v.Fits() > 0 {
+		r.hold(node, size, true)
+	}
+	return r.node != "", size.Fits(v.Limit)
 }
 
 // Try reserves room on each candidate in turn and calls create, while that returns an error with next set. The candidates are only a

@@ -41,6 +41,19 @@ type transfer struct {
 	targets []types.NodeID
 	to      types.NodeID
 	parcel  *agentv1.Parcel
+	// ask is what the sandbox needs from a target. room is reserved for it on one of them, or is nil.
+	ask  scheduler.Request
+	room *cluster.Reservation
+}
+
+// moveSpec has the options of a move.
+type moveSpec struct {
+	// only is the target, or empty for any.
+	only types.NodeID
+	// resuming means that a paused sandbox needs the capacity of a running one.
+	resuming bool
+	// room selects the target, if it is sufficient.
+	room *cluster.Reservation
 }
 
 // generation is the sandbox's generation on the target. rollbackGeneration is its generation if the move is rolled back.
@@ -52,6 +65,11 @@ func (t *transfer) rollbackGeneration() int64 { return t.generation() + 1 }
 // on the source. After it, runReconcile completes the move or rolls it back. Errors: ErrConflict if the sandbox cannot be moved now,
 // ErrExhausted if no node accepts it, and those of the nodes.
 func (mg *Migrator) Move(ctx context.Context, id types.SandboxID) (types.Sandbox, error) {
+	return mg.MoveInto(ctx, id, nil)
+}
+
+// MoveInto is Move with the room from a claim, or nil. The caller releases it.
+func (mg *Migrator) MoveInto(ctx context.Context, id types.SandboxID, room *cluster.Reservation) (types.Sandbox, error) {
 	release, ok := mg.cluster.Locks.Try(id)
 	if !ok {
 		return types.Sandbox{}, errInProgress(id)
@@ -60,7 +78,7 @@ func (mg *Migrator) Move(ctx context.Context, id types.SandboxID) (types.Sandbox
 	if box, _ := mg.cluster.Index.Get(id); box.AwaitsRecovery() {
 		return mg.moveRecoverable(ctx, box, "")
 	}
-	return mg.moveTo(ctx, id, "", false)
+	return mg.moveTo(ctx, id, moveSpec{room: room})
 }
 
 func errInProgress(id types.SandboxID) error {
@@ -73,32 +91,36 @@ func (mg *Migrator) CheckMove(ctx context.Context, id types.SandboxID) error {
 		_, err := mg.planRecoverable(ctx, &box, "")
 		return err
 	}
-	_, err := mg.planMove(ctx, id, "", false)
+	_, err := mg.planMove(ctx, id, moveSpec{})
 	return err
 }
 
 // moveForResume moves a paused sandbox from a node to one that has the capacity to run it. It does nothing if a concurrent request has moved
 // or resumed the sandbox. Errors: those of Move.
-func (mg *Migrator) moveForResume(ctx context.Context, id types.SandboxID, from types.NodeID) error {
+func (mg *Migrator) moveForResume(ctx context.Context, id types.SandboxID, from types.NodeID, room *cluster.Reservation) error {
 	release, err := mg.cluster.Locks.Acquire(ctx, id)
 	if err != nil {
 		return err
 	}
 	defer release()
 	if box, _ := mg.cluster.Index.Get(id); box.NodeID == from && box.State == types.StatePaused {
-		_, err = mg.moveTo(ctx, id, "", true)
+		_, err = mg.moveTo(ctx, id, moveSpec{resuming: true, room: room})
 	}
 	return err
 }
 
-// moveTo does the work of Move. only is the target, or empty for any. resuming means that a paused sandbox needs the capacity of a running
-// one. The caller holds the sandbox's lock.
-func (mg *Migrator) moveTo(ctx context.Context, id types.SandboxID, only types.NodeID, resuming bool) (types.Sandbox, error) {
+// moveTo does the work of Move. The caller holds the sandbox's lock.
+func (mg *Migrator) moveTo(ctx context.Context, id types.SandboxID, spec moveSpec) (types.Sandbox, error) {
 	ctx, cancel := context.WithTimeout(ctx, mg.saveTimeout(id, moveDeadline))
 	defer cancel()
-	t, err := mg.planMove(ctx, id, only, resuming)
+	t, err := mg.planMove(ctx, id, spec)
 	if err != nil {
 		return types.Sandbox{}, err
+	}
+	if t.room == nil { // a create must not take the room while the sandbox is saved
+		rooms := mg.cluster.Nodes.ReserveOn(t.targets[:1], t.ask)
+		defer rooms.Release()
+		t.room = rooms.Of(0)
 	}
 	if err := mg.prefetch(ctx, t); err != nil { // while the sandbox still runs
 		return types.Sandbox{}, err
@@ -142,7 +164,7 @@ func (mg *Migrator) emitMoved(ctx context.Context, id types.SandboxID, from, to 
 }
 
 // planMove finds the sandbox and its candidate targets. Errors: ErrConflict, ErrExhausted, with the reason.
-func (mg *Migrator) planMove(ctx context.Context, id types.SandboxID, only types.NodeID, resuming bool) (*transfer, error) {
+func (mg *Migrator) planMove(ctx context.Context, id types.SandboxID, spec moveSpec) (*transfer, error) {
 	box, err := mg.cluster.Live(ctx, id)
 	if err != nil {
 		return nil, err
@@ -165,13 +187,18 @@ func (mg *Migrator) planMove(ctx context.Context, id types.SandboxID, only types
 	if err != nil {
 		return nil, err
 	}
-	ask, err := mg.moveRequest(ctx, &box, resuming)
+	ask, err := mg.moveRequest(ctx, &box, spec.resuming)
 	if err != nil {
 		return nil, err
 	}
-	ask.Only = cmp.Or(v.Node, only, ask.Only)
-	targets, err := mg.chooseTargets(&box, &ask)
-	return &transfer{Handle: cluster.Handle{Sandbox: box, Agent: agent}, targets: targets}, err
+	ask.Only = cmp.Or(v.Node, spec.only, ask.Only)
+	t := &transfer{Handle: cluster.Handle{Sandbox: box, Agent: agent}, ask: ask}
+	if room := spec.room; room.Covers(ask.Resources) && room.Node() != box.NodeID && (ask.Only == "" || ask.Only == room.Node()) {
+		t.targets, t.room = []types.NodeID{room.Node()}, room
+		return t, nil
+	}
+	t.targets, err = mg.chooseTargets(&box, &ask)
+	return t, err
 }
 
 // checkMovable returns ErrConflict unless a sandbox's state allows a move.
@@ -224,7 +251,8 @@ func (mg *Migrator) moveRequest(ctx context.Context, box *types.Sandbox, resumin
 }
 
 func errNoTarget(box *types.Sandbox, ask *scheduler.Request, d *scheduler.Decision) error {
-	return cluster.Unmet(string(box.ID), ask, d, errdefs.Exhaustedf("no other node can accept sandbox %s: %s", box.ID, d.Explain(cluster.MaxExplained)))
+	err := errdefs.Exhaustedf("no other node can accept sandbox %s: %s", box.ID, d.Explain(cluster.MaxExplained))
+	return cluster.Unmet(string(box.ID), ask, d, cluster.MarkedAs(err, cluster.ErrNoTarget))
 }
 
 // chooseTargets returns the other nodes that can restore a sandbox, best first. Errors: ErrExhausted with the reasons.
@@ -366,7 +394,10 @@ func (mg *Migrator) receiveAt(ctx context.Context, t *transfer, to types.NodeID)
 	if !runs {
 		size = types.Resources{DiskBytes: t.Sandbox.PausedBytes}
 	}
-	room := mg.cluster.Nodes.Reserve(to, size, runs)
+	room := t.room
+	if !runs || !room.Covers(size) || room.Node() != to { // a paused sandbox may need its room for a resume
+		room = mg.cluster.Nodes.Reserve(to, size, runs)
+	}
 	resp, err := agent.Receive(ctx, &agentv1.ReceiveRequest{
 		Parcel: t.parcel, Peers: []*agentv1.Peer{mg.cluster.Nodes.Peer(t.Sandbox.NodeID)}, Generation: t.generation(), Reservation: room.ID(),
 	})

@@ -1,6 +1,7 @@
 package migration
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -12,6 +13,8 @@ import (
 	"github.com/cloister-dev/cloister/internal/rpc/wire"
 	"github.com/cloister-dev/cloister/internal/server/cluster"
 	"github.com/cloister-dev/cloister/internal/server/sandboxes"
+	"github.com/cloister-dev/cloister/internal/server/scheduler"
+	"github.com/cloister-dev/cloister/internal/server/waitqueue"
 )
 
 // ErrTiedToVolume marks the error of a move that a volume prevents.
@@ -54,18 +57,18 @@ func (g *Group) absorb(other Group) bool {
 	return true
 }
 
-// PlanGroup returns the nodes that can accept a whole group, best first. withLocal allows copying node-local volumes. Errors: those of Move.
-func (mg *Migrator) PlanGroup(ctx context.Context, g *Group, withLocal bool) (targets []types.NodeID, err error) {
+// groupRequests returns what each sandbox of a group needs from another node. Errors: those of Move.
+func (mg *Migrator) groupRequests(ctx context.Context, g *Group, withLocal bool) (asks []scheduler.Request, err error) {
+	var only types.NodeID
 	for _, v := range g.Volumes {
 		switch {
 		case v.NodeLocal() && v.Node == g.Node && !withLocal:
 			return nil, cluster.MarkedAs(errdefs.Conflictf("sandbox %s cannot be moved: its volume %s is on node %s; `cloister node drain --all` moves both",
 				g.Sandboxes[0].ID, v.Name, mg.cluster.Nodes.NameOf(v.Node)), ErrTiedToVolume)
 		case v.NodeLocal() && v.Node != g.Node: // an earlier attempt was interrupted
-			targets = []types.NodeID{v.Node}
+			only = v.Node
 		}
 	}
-	var total types.Resources
 	for i := range g.Sandboxes {
 		if err := mg.checkMovable(&g.Sandboxes[i]); err != nil {
 			return nil, err
@@ -74,6 +77,24 @@ func (mg *Migrator) PlanGroup(ctx context.Context, g *Group, withLocal bool) (ta
 		if err != nil {
 			return nil, err
 		}
+		ask.Only = cmp.Or(only, ask.Only)
+		asks = append(asks, ask)
+	}
+	return asks, nil
+}
+
+// PlanGroup returns the nodes that can accept a whole group, best first. withLocal allows copying node-local volumes. Errors: those of Move.
+func (mg *Migrator) PlanGroup(ctx context.Context, g *Group, withLocal bool) ([]types.NodeID, error) {
+	asks, err := mg.groupRequests(ctx, g, withLocal)
+	if err != nil {
+		return nil, err
+	}
+	return mg.groupTargets(g, asks)
+}
+
+func (mg *Migrator) groupTargets(g *Group, asks []scheduler.Request) (targets []types.NodeID, err error) {
+	var total types.Resources
+	for i, ask := range asks {
 		total = total.Add(ask.Resources)
 		ask.Resources = total
 		d := mg.cluster.Nodes.PlaceAmong(ask, time.Now(), func(n types.Node) bool {
@@ -86,17 +107,48 @@ func (mg *Migrator) PlanGroup(ctx context.Context, g *Group, withLocal bool) (ta
 	return targets[:min(maxTargets, len(targets))], nil
 }
 
+// ClaimRoom lets a group, or a single sandbox, wait for room on another node. It returns nil if something else prevents the move.
+func (mg *Migrator) ClaimRoom(ctx context.Context, g *Group, withLocal bool) *cluster.Claim {
+	asks, err := mg.groupRequests(ctx, g, withLocal)
+	if err != nil {
+		return nil
+	}
+	return mg.cluster.Claim(ctx, cluster.ClaimRequest{Rank: waitqueue.Move, From: g.Node, Asks: asks})
+}
+
+// reserveGroup returns the targets of a group, and its room on the first. It uses the rooms of a claim if they cover the group, and otherwise
+// releases them.
+func (mg *Migrator) reserveGroup(ctx context.Context, g *Group, withLocal bool, rooms cluster.Rooms) ([]types.NodeID, cluster.Rooms, error) {
+	asks, err := mg.groupRequests(ctx, g, withLocal)
+	if err != nil {
+		return nil, nil, err
+	}
+	if slices.EqualFunc(rooms, asks, func(r *cluster.Reservation, ask scheduler.Request) bool { return r.Covers(ask.Resources) }) {
+		return []types.NodeID{rooms[0].Node()}, rooms, nil
+	}
+	rooms.Release()
+	targets, err := mg.groupTargets(g, asks)
+	if err != nil {
+		return nil, nil, err
+	}
+	if rooms = mg.cluster.Nodes.ReserveOn(targets, asks...); rooms == nil {
+		return nil, nil, cluster.MarkedAs(errdefs.Exhaustedf("no other node can accept sandbox %s and those that share its volumes", g.Sandboxes[0].ID), cluster.ErrNoTarget)
+	}
+	return targets[slices.Index(targets, rooms[0].Node()):], rooms, nil
+}
+
 // MoveGroup moves a group to another node. A volume can leave its node only while no guest has it open, so MoveGroup pauses the running
 // sandboxes, and resumes them afterward on whichever node has the volumes. They are interrupted meanwhile, so a failure only
-// delays that, except on a node of 0.4.
+// delays that, except on a node of 0.4. claimed is from ClaimRoom, or nil.
 // Errors: those of Move.
-func (mg *Migrator) MoveGroup(ctx context.Context, g *Group, withLocal bool) error {
-	targets, err := mg.PlanGroup(ctx, g, withLocal)
+func (mg *Migrator) MoveGroup(ctx context.Context, g *Group, withLocal bool, claimed cluster.Rooms) error {
+	targets, rooms, err := mg.reserveGroup(ctx, g, withLocal, claimed)
 	if err != nil {
 		return err
 	}
+	defer rooms.Release()
 	timeouts := map[types.SandboxID]time.Duration{}
-	err = mg.moveGroup(ctx, g, targets, timeouts)
+	err = mg.moveGroup(ctx, g, targets, rooms, timeouts)
 	for id, timeout := range timeouts {
 		if resumeErr := mg.resumeMember(context.WithoutCancel(ctx), g, id, timeout); resumeErr != nil && !errors.Is(resumeErr, errdefs.ErrNotFound) {
 			mg.cluster.Emit(ctx, cluster.Event{Type: "resume_failed", SandboxID: id, Message: "paused for a move, and not resumed: " + resumeErr.Error()})
@@ -119,7 +171,7 @@ func (mg *Migrator) resumeMember(ctx context.Context, g *Group, id types.Sandbox
 }
 
 // moveGroup holds the sandboxes' locks, so that resumes wait. It adds the sandboxes that it pauses to timeouts.
-func (mg *Migrator) moveGroup(ctx context.Context, g *Group, targets []types.NodeID, timeouts map[types.SandboxID]time.Duration) (err error) {
+func (mg *Migrator) moveGroup(ctx context.Context, g *Group, targets []types.NodeID, rooms cluster.Rooms, timeouts map[types.SandboxID]time.Duration) (err error) {
 	for i := range g.Sandboxes {
 		id := g.Sandboxes[i].ID
 		release, ok := mg.cluster.Locks.Try(id)
@@ -142,7 +194,7 @@ func (mg *Migrator) moveGroup(ctx context.Context, g *Group, targets []types.Nod
 			continue
 		}
 		for i := range paused {
-			_, moveErr := mg.moveTo(ctx, paused[i].ID, to, false)
+			_, moveErr := mg.moveTo(ctx, paused[i].ID, moveSpec{only: to, room: rooms.Of(i)})
 			err = errors.Join(err, moveErr)
 		}
 		return err

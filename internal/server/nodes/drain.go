@@ -3,6 +3,7 @@ package nodes
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"maps"
@@ -13,6 +14,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/server/cluster"
+	"github.com/cloister-dev/cloister/internal/server/migration"
 )
 
 // DrainRequest configures the drain of a node.
@@ -103,6 +105,10 @@ type drainState struct {
 	waiting   []string
 	failed    map[types.SandboxID]failure
 	failedVMs map[types.VMID]failure
+	// claims has the moves that wait for room. That of a group has the ID of its first sandbox, and that of a VM has its own.
+	claims map[types.SandboxID]*cluster.Claim
+	// interrupted has the sandboxes that did not run after their move, each with its count of resumes then.
+	interrupted map[types.SandboxID]int64
 
 	movedVolumes, movedVMs int
 }
@@ -135,9 +141,10 @@ func (d *drains) begin(node types.NodeID, started time.Time) bool {
 	}
 	if old == nil || !old.started.Equal(started) {
 		old = &drainState{started: started, failed: make(map[types.SandboxID]failure), failedVMs: make(map[types.VMID]failure)}
+		old.interrupted = make(map[types.SandboxID]int64)
 		d.byNode[node] = old
 	}
-	old.running = true
+	old.running, old.claims = true, make(map[types.SandboxID]*cluster.Claim)
 	return true
 }
 
@@ -165,8 +172,34 @@ func (d *drains) inBackoff(node types.NodeID, id types.SandboxID, now time.Time)
 	return ok && now.Sub(f.at) < moveBackoff
 }
 
+// takeRoom is Claim.Take for the claim of a move. Room ends the move's backoff.
+func (d *drains) takeRoom(node types.NodeID, id types.SandboxID) (rooms cluster.Rooms, over bool) {
+	d.change(node, func(g *drainState) {
+		if rooms, over = g.claims[id].Take(); over {
+			delete(g.claims, id)
+		}
+	})
+	return rooms, over
+}
+
+// updateClaim returns the claim of a move that has ended with err. The move has one only while no node accepts it.
+func (d *drains) updateClaim(node types.NodeID, id types.SandboxID, err error, begin func() *cluster.Claim) (claim *cluster.Claim) {
+	d.change(node, func(g *drainState) { claim = g.claims[id]; delete(g.claims, id) })
+	if !errors.Is(err, cluster.ErrNoTarget) || errors.Is(err, migration.ErrDisturbed) {
+		claim.Cancel()
+		return nil
+	}
+	if claim == nil {
+		claim = begin()
+	}
+	if claim != nil {
+		d.change(node, func(g *drainState) { g.claims[id] = claim })
+	}
+	return claim
+}
+
 // progress returns the progress of a node's drain, or nil if there is none.
-func (d *drains) progress(node types.NodeID, s *types.NodeDrain) *cluster.DrainProgress {
+func (d *drains) progress(index *cluster.Index, node types.NodeID, s *types.NodeDrain) *cluster.DrainProgress {
 	if s == nil {
 		return nil
 	}
@@ -182,6 +215,15 @@ func (d *drains) progress(node types.NodeID, s *types.NodeDrain) *cluster.DrainP
 	for _, id := range slices.Sorted(maps.Keys(g.failed)) {
 		if len(p.Failed) < maxFailures {
 			p.Failed = append(p.Failed, cluster.DrainFailure{ID: id, Reason: g.failed[id].reason})
+		}
+	}
+	for _, id := range slices.Sorted(maps.Keys(g.interrupted)) {
+		box, _ := index.Get(id)
+		if !box.Interrupted || box.Resumes != g.interrupted[id] {
+			continue
+		}
+		if p.Moved--; !s.Active() && len(p.Failed) < maxFailures {
+			p.Failed = append(p.Failed, cluster.DrainFailure{ID: id, Reason: "it has left the node, but does not run yet: " + cmp.Or(box.Reason, "the server retries its resume")})
 		}
 	}
 	return p

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
-	"slices"
 	"time"
 
 	"github.com/cloister-dev/cloister/internal/core/types"
@@ -14,22 +13,21 @@ import (
 
 // drainGroup moves the sandboxes that share single-node volumes, with those volumes.
 func (ns *Manager) drainGroup(ctx context.Context, g *migration.Group, d types.NodeDrain, late bool) {
-	waits := func(box types.Sandbox) bool { return ns.drains.inBackoff(g.Node, box.ID, time.Now()) }
-	if !ns.stillDraining(g.Node, d.StartedAt) || !late && slices.ContainsFunc(g.Sandboxes, waits) {
+	a, tried := ns.attemptMove(ctx, g, drainAttempt{drain: d, late: late}, func(rooms cluster.Rooms) error { return ns.migration.MoveGroup(ctx, g, d.All, rooms) })
+	if !tried {
 		return
 	}
-	err := ns.cluster.Demand.Record(ns.migration.MoveGroup(ctx, g, d.All))
 	for _, v := range g.Volumes {
-		if err == nil && v.NodeLocal() && v.Node == g.Node {
+		if a.err == nil && v.NodeLocal() && v.Node == g.Node {
 			ns.drains.change(g.Node, func(g *drainState) { g.movedVolumes++ })
 		}
 	}
 	for i := range g.Sandboxes {
-		own, id := err, g.Sandboxes[i].ID
+		own, id := a, g.Sandboxes[i].ID
 		if now, ok := ns.cluster.Index.Get(id); ok && now.NodeID != g.Node {
-			own = nil
+			own.err = nil
 		}
-		ns.recordMove(ctx, g.Node, id, drainAttempt{drain: d, late: late, err: own})
+		ns.recordMove(ctx, g.Node, id, own)
 	}
 }
 
@@ -48,12 +46,15 @@ func (ns *Manager) drainVMs(ctx context.Context, node types.NodeID, d types.Node
 	for _, v := range ns.vms.OnNode(node) {
 		var last failure
 		ns.drains.change(node, func(g *drainState) { last = g.failedVMs[v.ID] })
-		if time.Since(last.at) >= moveBackoff {
+		if rooms, over := ns.drains.takeRoom(node, types.SandboxID(v.ID)); over || time.Since(last.at) >= moveBackoff {
 			ns.drains.change(node, func(g *drainState) { g.waiting = []string{"moving VM " + v.Name} })
 			if ctx.Err() != nil || !ns.stillDraining(node, d.StartedAt) {
+				rooms.Release()
 				return append(left, "VM "+v.Name+" not moved: the drain was interrupted")
 			}
-			err := ns.cluster.Demand.Record(ns.vms.MoveAway(ctx, &v))
+			err := ns.cluster.Demand.Record(ns.vms.MoveAway(ctx, &v, rooms.Of(0)))
+			rooms.Release()
+			ns.drains.updateClaim(node, types.SandboxID(v.ID), err, func() *cluster.Claim { return ns.vms.ClaimRoom(ctx, &v) })
 			if err == nil {
 				ns.drains.change(node, func(g *drainState) { g.movedVMs++ })
 				continue

@@ -25,6 +25,8 @@ const (
 	moveBackoff = 10 * time.Second
 	// pauseBackoff is added to it if the move has paused sandboxes.
 	pauseBackoff = 50 * time.Second
+	// forceGrace is how long a forced drain without a timeout lets a move wait for room, if creates wait too.
+	forceGrace = time.Minute
 	// drainQuietPeriod is how long a node must be empty to count as drained. Creates that were sent before the cordon may not be reported yet.
 	drainQuietPeriod = 2 * time.Second
 )
@@ -55,6 +57,8 @@ func (ns *Manager) runDrains(ctx context.Context) {
 
 // drain runs rounds until the node is empty, or the drain times out or is canceled.
 func (ns *Manager) drain(ctx context.Context, node types.NodeID, d types.NodeDrain) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel() // ends the claims
 	tick := time.NewTicker(drainEvery)
 	defer tick.Stop()
 	var empty time.Time
@@ -72,7 +76,7 @@ func (ns *Manager) drain(ctx context.Context, node types.NodeID, d types.NodeDra
 			return
 		}
 		if late && left > 0 && !d.Force {
-			ns.endDrain(ctx, node, d.StartedAt, "timed out: "+ns.drains.progress(node, &d).Summary())
+			ns.endDrain(ctx, node, d.StartedAt, "timed out: "+ns.drains.progress(ns.cluster.Index, node, &d).Summary())
 			return
 		}
 		select {
@@ -117,7 +121,7 @@ func (ns *Manager) drainRound(ctx context.Context, node types.NodeID, d types.No
 	if n := ns.cluster.Nodes.InFlight(node); n > 0 { // before the index, which has their sandboxes by the end of drainQuietPeriod
 		waiting = append(waiting, fmt.Sprintf("creates, forks and resumes in progress: %d", n))
 	}
-	left := ns.cluster.Index.OnNode(node, mustMove)
+	left, machines := ns.cluster.Index.OnNode(node, mustMove), ns.vms.OnNode(node)
 	ns.drains.change(node, func(g *drainState) {
 		g.left, g.waiting = len(left), waiting
 		g.stuck = g.stuckReason(left, ns.cluster.Nodes.IsOnlySchedulable(node))
@@ -126,8 +130,19 @@ func (ns *Manager) drainRound(ctx context.Context, node types.NodeID, d types.No
 				delete(g.failed, id)
 			}
 		}
+		g.cancelClaimsExcept(left, machines)
 	})
 	return len(left) + len(waiting)
+}
+
+// cancelClaimsExcept ends the claims of the sandboxes and VMs that have left the node.
+func (g *drainState) cancelClaimsExcept(left []types.SandboxID, machines []types.VM) {
+	for id, claim := range g.claims {
+		if !slices.Contains(left, id) && !slices.ContainsFunc(machines, func(v types.VM) bool { return string(v.ID) == string(id) }) {
+			claim.Cancel()
+			delete(g.claims, id)
+		}
+	}
 }
 
 // mustMove reports whether a node has a guest or a checkpoint of a sandbox.
@@ -139,7 +154,7 @@ func (ns *Manager) drainSandboxes(ctx context.Context, node types.NodeID, ids []
 	g.SetLimit(max(1, d.MaxParallel))
 	groups, alone := ns.migration.Groups(node, ids)
 	for _, id := range alone {
-		if ctx.Err() == nil && (late || !ns.drains.inBackoff(node, id, time.Now())) {
+		if ctx.Err() == nil {
 			g.Go(func() error { ns.drainOne(ctx, node, id, d, late); return nil })
 		}
 	}
@@ -173,13 +188,33 @@ func (g *drainState) stuckReason(left []types.SandboxID, alone bool) string {
 	return first + "; the drain continues when that changes, or use --force to kill the remaining sandboxes"
 }
 
-// drainOne moves one sandbox, unless the drain is canceled.
+// drainOne moves one sandbox, if it is due.
 func (ns *Manager) drainOne(ctx context.Context, node types.NodeID, id types.SandboxID, d types.NodeDrain, late bool) {
-	if !ns.stillDraining(node, d.StartedAt) {
-		return
+	box, _ := ns.cluster.Index.Get(id)
+	box.ID = id
+	g := &migration.Group{Node: node, Sandboxes: []types.Sandbox{box}}
+	a, tried := ns.attemptMove(ctx, g, drainAttempt{drain: d, late: late}, func(rooms cluster.Rooms) error {
+		_, err := ns.migration.MoveInto(ctx, id, rooms.Of(0))
+		return err
+	})
+	if tried {
+		ns.recordMove(ctx, node, id, a)
 	}
-	_, err := ns.migration.Move(ctx, id)
-	ns.recordMove(ctx, node, id, drainAttempt{drain: d, late: late, err: ns.cluster.Demand.Record(err)})
+}
+
+// attemptMove calls move and completes a, unless the drain is canceled or the group is in backoff.
+func (ns *Manager) attemptMove(ctx context.Context, g *migration.Group, a drainAttempt, move func(cluster.Rooms) error) (_ drainAttempt, tried bool) {
+	id := g.Sandboxes[0].ID
+	rooms, over := ns.drains.takeRoom(g.Node, id)
+	defer rooms.Release()
+	waits := func(box types.Sandbox) bool { return ns.drains.inBackoff(g.Node, box.ID, time.Now()) }
+	if !over && !a.late && slices.ContainsFunc(g.Sandboxes, waits) || !ns.stillDraining(g.Node, a.drain.StartedAt) {
+		return a, false
+	}
+	a.err = ns.cluster.Demand.Record(move(rooms))
+	claim := ns.drains.updateClaim(g.Node, id, a.err, func() *cluster.Claim { return ns.migration.ClaimRoom(ctx, g, a.drain.All) })
+	a.queued = claim != nil && time.Since(claim.Since) < forceGrace && ns.cluster.Queue.Summary(types.Scope{}).ForCapacity > 0
+	return a, true
 }
 
 // drainAttempt is the result of a move. late means that the drain's deadline has passed.
@@ -187,19 +222,27 @@ type drainAttempt struct {
 	drain types.NodeDrain
 	late  bool
 	err   error
+	// queued means that the move is about to get room before the waiting creates.
+	queued bool
 }
 
 // recordMove updates the progress. If the move has failed in a forced drain that is not canceled, it may kill the sandbox.
 func (ns *Manager) recordMove(ctx context.Context, node types.NodeID, id types.SandboxID, a drainAttempt) {
 	d, late, err := a.drain, a.late, a.err
 	if err == nil {
-		ns.drains.change(node, func(g *drainState) { g.moved++; g.left--; delete(g.failed, id) })
+		box, _ := ns.cluster.Index.Get(id)
+		ns.drains.change(node, func(g *drainState) {
+			g.moved, g.left = g.moved+1, g.left-1
+			if delete(g.failed, id); box.Interrupted {
+				g.interrupted[id] = box.Resumes
+			}
+		})
 		return
 	}
 	if ctx.Err() != nil || errors.Is(err, errdefs.ErrNotFound) || !ns.stillDraining(node, d.StartedAt) {
 		return
 	}
-	permanent := isPermanent(err)
+	permanent := isPermanent(err) && !a.queued
 	if d.Force && (late || d.Deadline.IsZero() && permanent) {
 		if !d.StartedAt.Before(ns.cluster.Started) { // an older drain may have been canceled after a backup
 			ctx = cluster.Confirmed(ctx)

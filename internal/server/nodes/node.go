@@ -18,7 +18,7 @@ func (ns *Manager) ListNodes(context.Context) ([]cluster.Node, error) {
 	all := ns.cluster.Nodes.List(time.Now())
 	for i := range all {
 		n := &all[i]
-		n.Drain = ns.drains.progress(n.ID, n.Settings.Drain)
+		n.Drain = ns.drains.progress(ns.cluster.Index, n.ID, n.Settings.Drain)
 		if d := n.Drain; d != nil && d.DoneAt.IsZero() && d.Moved+d.Ended+d.Left == 0 { // the drain has just started
 			d.Left = len(ns.cluster.Index.OnNode(n.ID, func(e *cluster.Entry) bool { return !e.Sandbox.State.Ended() }))
 		}

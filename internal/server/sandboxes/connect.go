@@ -28,6 +28,8 @@ type ConnectRequest struct {
 	AllowDamaged bool
 	// interrupted resumes only an interrupted sandbox, with the time that it had left.
 	interrupted bool
+	// room is what the queue has reserved, if anything.
+	room *cluster.Reservation
 }
 
 // Connect returns a running sandbox, resuming it if necessary. It only ever extends the timeout of one that is already running. It waits
@@ -97,12 +99,30 @@ func (c *Manager) holdFor(ctx context.Context, id types.SandboxID, req ConnectRe
 // maxResumeMoves limits the moves of one resume. Other requests can fill the target during a move.
 const maxResumeMoves = 8
 
-// resume resumes a sandbox on its node or, if that is full, on another.
+// resume resumes a sandbox, and waits for room if it may.
 func (c *Manager) resume(ctx context.Context, h cluster.Handle, req ConnectRequest) (box types.Sandbox, resumed bool, err error) {
+	if req.interrupted { // its caller retries
+		return c.resumeNow(ctx, h, req)
+	}
+	box, err = c.rerunInTurn(ctx, rerun{box: &h.Sandbox, moves: true}, c.resolving(ctx, h, func(h cluster.Handle, held *room) (types.Sandbox, error) {
+		req.room = held.node
+		box, resumed, err = c.resumeNow(ctx, h, req)
+		return box, err
+	}))
+	return box, resumed, err
+}
+
+// resumeNow resumes a sandbox where it has room. Without a reservation, that is its node or, if that is full, another.
+func (c *Manager) resumeNow(ctx context.Context, h cluster.Handle, req ConnectRequest) (box types.Sandbox, resumed bool, err error) {
 	ctx, cancel := context.WithTimeout(ctx, h.Sandbox.Resources.SaveTimeout(c.cluster.Limits.CreateDeadline))
 	defer cancel()
 	if err := c.checkDamage(&h.Sandbox); err != nil && !req.AllowDamaged {
 		return types.Sandbox{}, false, err
+	}
+	if req.room.Covers(h.Sandbox.Resources) && req.room.Node() != h.Sandbox.NodeID {
+		if err := c.MoveForResume(ctx, h.Sandbox.ID, h.Sandbox.NodeID, req.room); err != nil {
+			return types.Sandbox{}, false, err
+		}
 	}
 	c.leaveFullDisk(ctx, &h.Sandbox)
 	c.awaitEvacuation(ctx, &h.Sandbox)
@@ -112,7 +132,7 @@ func (c *Manager) resume(ctx context.Context, h cluster.Handle, req ConnectReque
 	for moves := 0; ; moves++ {
 		box, resumed, err = c.resumeInPlace(ctx, &h, req)
 		automatic := req.interrupted || h.Sandbox.AwaitsMemory() // these are retried until the node has room
-		if !lacksCapacity(err) || automatic || moves == maxResumeMoves || c.MoveForResume(ctx, h.Sandbox.ID, h.Sandbox.NodeID) != nil {
+		if !lacksCapacity(err) || automatic || moves == maxResumeMoves || c.MoveForResume(ctx, h.Sandbox.ID, h.Sandbox.NodeID, nil) != nil {
 			return box, resumed, err
 		}
 	}
@@ -161,7 +181,7 @@ func (c *Manager) joinVolumes(ctx context.Context, box *types.Sandbox) error {
 	if v, ok := c.volumes.Anchor(box); (!ok || v.Node == box.NodeID) && !c.volumes.Stranded(ctx, box) {
 		return nil
 	}
-	return c.MoveForResume(ctx, box.ID, box.NodeID)
+	return c.MoveForResume(ctx, box.ID, box.NodeID, nil)
 }
 
 // leaveFullDisk moves a paused sandbox off a node that lacks disk space. After a failure, enough time remains to resume it on that node.
@@ -171,7 +191,7 @@ func (c *Manager) leaveFullDisk(ctx context.Context, box *types.Sandbox) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, c.cluster.Limits.CreateDeadline/2)
 	defer cancel()
-	if err := c.MoveForResume(ctx, box.ID, box.NodeID); err != nil {
+	if err := c.MoveForResume(ctx, box.ID, box.NodeID, nil); err != nil {
 		c.cluster.Log.LogAttrs(ctx, slog.LevelWarn, "sandbox resumes on a full disk", slog.String("sandbox_id", string(box.ID)), cluster.ErrAttr(err))
 	}
 }
@@ -186,7 +206,13 @@ func (c *Manager) resumeLocked(ctx context.Context, h cluster.Handle, req Connec
 	id, node := h.Sandbox.ID, h.Sandbox.NodeID
 	defer c.cluster.MarkTransient(h, types.StatePaused, types.StateResuming)()
 	room := c.cluster.Nodes.NewReservation()
-	if h.Sandbox.State == types.StatePaused { // a resume uses capacity, like a create
+	switch {
+	case h.Sandbox.State != types.StatePaused:
+	case req.room.Covers(h.Sandbox.Resources) && req.room.Node() == node:
+		room = req.room
+	case h.Sandbox.Interrupted: // the node's load includes it
+		room = c.cluster.Nodes.Reserve(node, types.Resources{}, false)
+	default: // a resume uses capacity, like a create
 		room = c.cluster.Nodes.Reserve(node, h.Sandbox.Resources, true)
 	}
 	var resp *agentv1.ResumeResponse

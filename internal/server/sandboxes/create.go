@@ -109,7 +109,7 @@ func (c *Manager) createPrepared(ctx context.Context, req *CreateRequest, o *cre
 	if wait > 0 && invalid == nil {
 		return c.createInTurn(ctx, req, o, wait)
 	}
-	box, refusal := c.attempt(ctx, *req, o, &room{node: c.cluster.Nodes.NewReservation()}, invalid)
+	box, refusal := c.attempt(ctx, *req, o, c.newRoom(), invalid)
 	if invalid == nil && req.Seat == "" && req.Metadata[types.KeyCreateWait] == "" && lacksCapacity(refusal) {
 		refusal = explainRefusal(refusal, "to wait for room, set the metadata "+types.KeyCreateWait+" or `cloister project create-wait`")
 	}

@@ -19,6 +19,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/server/injection"
 	"github.com/cloister-dev/cloister/internal/server/scheduler"
 	"github.com/cloister-dev/cloister/internal/server/templates"
+	"github.com/cloister-dev/cloister/internal/server/waitqueue"
 )
 
 // ForkRequest has the options of Fork.
@@ -92,7 +93,9 @@ func (c *Manager) Fork(ctx context.Context, id types.SandboxID, req ForkRequest)
 	}
 	defer volumes.Release(nil)
 	caller := ctx
-	ctx, cancel := context.WithTimeout(ctx, h.Sandbox.Resources.SaveTimeout(c.cluster.Limits.CreateDeadline))
+	wait, _ := c.ownWait(&h.Sandbox)
+	waitUntil := time.Now().Add(wait)
+	ctx, cancel := context.WithTimeout(ctx, wait+h.Sandbox.Resources.SaveTimeout(c.cluster.Limits.CreateDeadline))
 	defer cancel()
 	saved := forkPrefix + templates.NewBuildID()
 	defer c.saving.begin(saved)()
@@ -104,7 +107,7 @@ func (c *Manager) Fork(ctx context.Context, id types.SandboxID, req ForkRequest)
 	defer c.removeForkCheckpoint(ctx, h.Sandbox.NodeID, saved)
 	msg := forkMessage(h.Sandbox, point, req.Timeout)
 	msg.Metadata, msg.OwnToken = types.StampOwner(ctx, msg.GetMetadata()), c.ownTokens()
-	forks := c.startForks(ctx, h, msg, &inject, req.Count)
+	forks := c.startForks(ctx, &forkSpec{source: &h.Sandbox, msg: msg, waitUntil: waitUntil}, &inject, req.Count)
 	if err := caller.Err(); err != nil {
 		c.killForks(context.WithoutCancel(ctx), id, forks)
 		return nil, fmt.Errorf("fork sandbox %s: %w", id, err)
@@ -149,10 +152,17 @@ func forkMessage(box types.Sandbox, p *agentv1.Checkpoint, timeout time.Duration
 	return msg
 }
 
+// forkSpec is what the forks of one call share.
+type forkSpec struct {
+	source    *types.Sandbox
+	msg       *agentv1.CreateRequest
+	waitUntil time.Time
+}
+
 // startForks starts no further fork once ctx is canceled. It waits for those in flight until ctx's deadline, so that their IDs are known.
-func (c *Manager) startForks(ctx context.Context, h cluster.Handle, msg *agentv1.CreateRequest, inject *injection.Spec, count int) []Fork {
+func (c *Manager) startForks(ctx context.Context, f *forkSpec, inject *injection.Spec, count int) []Fork {
 	deadline, _ := ctx.Deadline()
-	canceled := ctx.Err
+	caller := ctx
 	ctx, cancel := context.WithDeadline(context.WithoutCancel(ctx), deadline)
 	defer cancel()
 	out := make([]Fork, count)
@@ -160,15 +170,17 @@ func (c *Manager) startForks(ctx context.Context, h cluster.Handle, msg *agentv1
 	g.SetLimit(maxConcurrentForks)
 	for i := range out {
 		g.Go(func() error {
-			if out[i].Err = canceled(); out[i].Err != nil {
+			if out[i].Err = caller.Err(); out[i].Err != nil {
 				return nil //nolint:nilerr // each fork has its own result
 			}
-			box, err := c.cluster.WithQuota(ctx, createQuota(msg), func() (types.Sandbox, error) { return c.startFork(ctx, &h.Sandbox, msg) })
+			box, err := c.forkInTurn(caller, f, func(held *room) (types.Sandbox, error) {
+				return c.withQuota(ctx, &createSpec{quota: createQuota(f.msg), room: held}, func() (types.Sandbox, error) { return c.startFork(ctx, f.source, f.msg, held) })
+			})
 			if err == nil {
-				err = c.bind(ctx, &box, msg, inject)
+				err = c.bind(ctx, &box, f.msg, inject)
 			}
 			if err != nil { // the call as a whole succeeds, so no caller logs this
-				c.cluster.Log.LogAttrs(ctx, slog.LevelWarn, "fork failed", slog.String("sandbox_id", string(h.Sandbox.ID)), cluster.NodeAttr(h.Sandbox.NodeID), cluster.ErrAttr(err))
+				c.cluster.Log.LogAttrs(ctx, slog.LevelWarn, "fork failed", slog.String("sandbox_id", string(f.source.ID)), cluster.NodeAttr(f.source.NodeID), cluster.ErrAttr(err))
 			}
 			out[i] = Fork{Sandbox: box, Err: err}
 			return nil
@@ -178,33 +190,63 @@ func (c *Manager) startForks(ctx context.Context, h cluster.Handle, msg *agentv1
 	return out
 }
 
+// forkInTurn calls attempt, in turn with the creates if the fork may wait. A drain of the source's node ends the wait, because it would have
+// to wait for the fork's checkpoint.
+func (c *Manager) forkInTurn(ctx context.Context, f *forkSpec, attempt func(*room) (types.Sandbox, error)) (types.Sandbox, error) {
+	wait, home := time.Until(f.waitUntil), f.source.NodeID
+	if wait <= 0 {
+		return attempt(c.newRoom())
+	}
+	ask, err := c.forkRequest(ctx, f.source, f.msg)
+	if err != nil || len(f.source.Volumes) > 0 {
+		ask.Resources, ask.Only = f.source.Resources, home
+	}
+	t := turn{rank: waitqueue.Create, wait: wait, quota: createQuota(f.msg), nodes: &ask, moot: func() bool { return c.cluster.Nodes.IsDraining(home) }}
+	t.take = func(into *cluster.Reservation, held waitqueue.Held) waitqueue.Result {
+		if ask.Only == "" && c.cluster.Nodes.CheckSchedulable(home) != nil {
+			return takeAnywhere(ask, into, held)
+		}
+		return takeNear(home, &ask, into, held)
+	}
+	return c.inTurn(ctx, &t, attempt)
+}
+
+// forkRequest returns what a fork needs from a node other than its source's.
+func (c *Manager) forkRequest(ctx context.Context, source *types.Sandbox, msg *agentv1.CreateRequest) (scheduler.Request, error) {
+	ask, err := c.Requirements(ctx, source, true)
+	ask.Image, ask.Except, ask.MadeOn = msg.GetCheckpointId(), map[types.NodeID]bool{source.NodeID: true}, withFeatures(ask.MadeOn, msg)
+	return ask, err
+}
+
 // startFork is tryFork with a wait for the restart of a node that it needs.
-func (c *Manager) startFork(ctx context.Context, source *types.Sandbox, msg *agentv1.CreateRequest) (types.Sandbox, error) {
+func (c *Manager) startFork(ctx context.Context, source *types.Sandbox, msg *agentv1.CreateRequest, held *room) (types.Sandbox, error) {
 	needs := scheduler.Request{Project: source.Project, Resources: source.Resources, Image: msg.GetCheckpointId(), Only: source.NodeID}
 	for {
 		began := time.Now()
-		if box, err := c.tryFork(ctx, source, msg); !c.cluster.AwaitRestartFor(ctx, needs, began, err) {
+		if box, err := c.tryFork(ctx, source, msg, held); !c.cluster.AwaitRestartFor(ctx, needs, began, err) {
 			return box, err
 		}
 	}
 }
 
 // tryFork starts a fork on the node of its source or, if that is full or cordoned, on another. The source's volumes tie it to the node.
-func (c *Manager) tryFork(ctx context.Context, source *types.Sandbox, msg *agentv1.CreateRequest) (box types.Sandbox, refusal error) {
-	held := &room{node: c.cluster.Nodes.NewReservation()}
+func (c *Manager) tryFork(ctx context.Context, source *types.Sandbox, msg *agentv1.CreateRequest, held *room) (box types.Sandbox, refusal error) {
 	defer held.release()
 	tied := len(source.Volumes) > 0
-	if refusal = c.cluster.Nodes.CheckSchedulable(source.NodeID); refusal == nil || tied { // a cordon does not end a fork in progress
-		box, refusal = c.cluster.CreateAt(ctx, c.cluster.Nodes.Reserve(source.NodeID, source.Resources, true), msg)
-		if !lacksCapacity(refusal) || tied {
+	refusal = c.cluster.Nodes.CheckSchedulable(source.NodeID)
+	if held.node.Node() == "" && (refusal == nil || tied) { // a cordon does not end a fork in progress
+		held.node = c.cluster.Nodes.Reserve(source.NodeID, source.Resources, true)
+	}
+	if held.node.Node() == source.NodeID {
+		if box, refusal = c.cluster.CreateAt(ctx, held.node, msg); !lacksCapacity(refusal) || tied {
 			return box, refusal
 		}
 	}
-	ask, err := c.Requirements(ctx, source, true)
+	refusal = cmp.Or(refusal, errdefs.Exhaustedf("no node can accept a fork of sandbox %s now", source.ID))
+	ask, err := c.forkRequest(ctx, source, msg)
 	if err != nil {
 		return box, refusal
 	}
-	ask.Image, ask.Except, ask.MadeOn = msg.GetCheckpointId(), map[types.NodeID]bool{source.NodeID: true}, withFeatures(ask.MadeOn, msg)
 	d := held.node.Place(ask)
 	if len(d.Candidates) == 0 {
 		return box, refusal

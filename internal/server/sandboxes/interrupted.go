@@ -12,6 +12,8 @@ import (
 	"github.com/cloister-dev/cloister/internal/lib/retry"
 	agentv1 "github.com/cloister-dev/cloister/internal/rpc/gen/agent/v1"
 	"github.com/cloister-dev/cloister/internal/server/cluster"
+	"github.com/cloister-dev/cloister/internal/server/scheduler"
+	"github.com/cloister-dev/cloister/internal/server/waitqueue"
 )
 
 const (
@@ -41,6 +43,9 @@ type resumeAttempts struct {
 	inFlight bool
 	failures int
 	retryAt  time.Time
+	// claim waits for room after a refusal, and ends the delay. rooms is its result, for the attempt in flight.
+	claim *cluster.Claim
+	rooms cluster.Rooms
 }
 
 func watchInterrupted(index *cluster.Index) *interruptedSet {
@@ -52,11 +57,15 @@ func watchInterrupted(index *cluster.Index) *interruptedSet {
 func (s *interruptedSet) observe(box *types.Sandbox) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if !box.Interrupted || box.Damaged || box.Cause == types.CauseLowMemory {
+	wanted := box.Interrupted && !box.Damaged && box.Cause != types.CauseLowMemory
+	if known := s.waiting[box.ID]; known != nil && (!wanted || known.node != box.NodeID) {
+		known.claim.Cancel()
 		delete(s.waiting, box.ID)
+	}
+	if !wanted {
 		return
 	}
-	if known := s.waiting[box.ID]; known == nil || known.node != box.NodeID {
+	if s.waiting[box.ID] == nil {
 		s.waiting[box.ID] = &resumeAttempts{node: box.NodeID}
 	}
 	s.waiting[box.ID].settled = box.State == types.StatePaused || box.AwaitsRecovery()
@@ -87,12 +96,30 @@ func (s *interruptedSet) take(limits map[types.NodeID]int, held func(types.Sandb
 	defer s.mu.Unlock()
 	due := map[types.SandboxID]*resumeAttempts{}
 	for id, a := range s.waiting {
-		if a.settled && !a.inFlight && !a.retryAt.After(now) && s.active[a.node] < limits[a.node] && !held(id) {
+		if !a.settled || a.inFlight || s.active[a.node] >= limits[a.node] || held(id) {
+			continue
+		}
+		var over bool
+		if a.rooms, over = a.claim.Take(); over {
+			a.claim = nil
+		}
+		if over || !a.retryAt.After(now) {
 			s.active[a.node]++
 			a.inFlight, due[id] = true, a
 		}
 	}
 	return due
+}
+
+// setClaim stores the claim of an attempt in flight. It cancels it if the sandbox has an older one, or has left the set.
+func (s *interruptedSet) setClaim(id types.SandboxID, a *resumeAttempts, claim *cluster.Claim) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.waiting[id] != a || a.claim != nil {
+		claim.Cancel()
+		return
+	}
+	a.claim = claim
 }
 
 // finish records the end of an attempt, and returns how many have ended. After a success, the sandbox has already left the set.
@@ -133,11 +160,29 @@ func (c *Manager) resumeInterrupted(ctx context.Context) {
 		}
 		for id, a := range c.interrupted.take(limits, c.cluster.Locks.Held, time.Now()) {
 			resumes.Go(func() {
-				err := c.Continue(ctx, id)
+				err := c.continueInTurn(ctx, id, a)
 				c.reportResume(ctx, id, a.node, c.interrupted.finish(a, time.Now()), err)
 			})
 		}
 	}
+}
+
+// continueInTurn makes an attempt. If no node has room, it claims the next that another node frees. The sandbox's own node keeps what it
+// frees, so that only ends the delay.
+func (c *Manager) continueInTurn(ctx context.Context, id types.SandboxID, a *resumeAttempts) error {
+	if a.rooms != nil {
+		defer a.rooms.Release()
+		return c.MoveForResume(ctx, id, a.node, a.rooms[0])
+	}
+	before := c.cluster.Nodes.Allocated(a.node)
+	err := c.Continue(ctx, id)
+	if box, _ := c.cluster.Index.Get(id); lacksCapacity(err) && box.State == types.StatePaused {
+		c.interrupted.setClaim(id, a, c.cluster.Claim(ctx, cluster.ClaimRequest{
+			Rank: waitqueue.Interrupted, From: a.node, Asks: []scheduler.Request{c.placesFor(ctx, rerun{box: &box, moves: true})},
+			Moot: func() bool { return c.cluster.Nodes.Allocated(a.node).MemoryBytes < before.MemoryBytes },
+		}))
+	}
+	return err
 }
 
 // Continue runs a sandbox again if it is interrupted. If its node is full, it moves the sandbox for the next attempt.
@@ -152,7 +197,7 @@ func (c *Manager) Continue(ctx context.Context, id types.SandboxID) error {
 		return err
 	}
 	_, _, err = c.resume(ctx, h, ConnectRequest{Timeout: ownTimeout(&h.Sandbox), interrupted: true})
-	if errors.Is(err, errdefs.ErrExhausted) && errdefs.CodeOf(err) != errdefs.CodeQuota && c.MoveForResume(ctx, id, h.Sandbox.NodeID) == nil {
+	if errors.Is(err, errdefs.ErrExhausted) && errdefs.CodeOf(err) != errdefs.CodeQuota && c.MoveForResume(ctx, id, h.Sandbox.NodeID, nil) == nil {
 		return nil
 	}
 	return err

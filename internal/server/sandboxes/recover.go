@@ -62,18 +62,29 @@ func (c *Manager) Recover(ctx context.Context, id types.SandboxID, req RecoverRe
 			return types.Sandbox{}, err
 		}
 	}
-	paused, err := c.returnToPoint(ctx, id, req.HostIsOff)
+	ended, err := c.Get(ctx, id)
 	if err != nil {
 		return types.Sandbox{}, err
 	}
-	h, err := c.cluster.Resolve(ctx, id)
-	if err == nil {
-		paused, _, err = c.resume(ctx, h, ConnectRequest{Timeout: cmp.Or(timeout, ownTimeout(&paused))})
+	returned := false
+	box, err := c.rerunInTurn(ctx, rerun{box: &ended, moves: true}, func(held *room) (box types.Sandbox, err error) {
+		if !returned {
+			if box, err = c.returnToPoint(ctx, id, req.HostIsOff); err != nil {
+				return types.Sandbox{}, err
+			}
+			timeout = cmp.Or(timeout, ownTimeout(&box))
+			returned = true
+		}
+		h, err := c.cluster.Resolve(ctx, id)
+		if err == nil {
+			box, _, err = c.resumeNow(ctx, h, ConnectRequest{Timeout: timeout, room: held.node})
+		}
+		return box, err
+	})
+	if err != nil && returned {
+		err = fmt.Errorf("sandbox %s is paused at its recovery point, but was not resumed: %w", id, err)
 	}
-	if err != nil {
-		return types.Sandbox{}, fmt.Errorf("sandbox %s is paused at its recovery point, but was not resumed: %w", id, err)
-	}
-	return paused, nil
+	return box, err
 }
 
 // returnToPoint makes a recoverable sandbox paused at its recovery point. It is the only way back for a sandbox that has ended: it requires

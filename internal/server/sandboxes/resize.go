@@ -65,6 +65,10 @@ func (c *Manager) Restart(ctx context.Context, id types.SandboxID) (types.Sandbo
 }
 
 func (c *Manager) reboot(ctx context.Context, h cluster.Handle, size types.Resources, verb string) (types.Sandbox, error) {
+	return c.inPlaceInTurn(ctx, h, size, func(h cluster.Handle) (types.Sandbox, error) { return c.rebootNow(ctx, h, size, verb) })
+}
+
+func (c *Manager) rebootNow(ctx context.Context, h cluster.Handle, size types.Resources, verb string) (types.Sandbox, error) {
 	id := h.Sandbox.ID
 	if err := c.checkDamage(&h.Sandbox); err != nil {
 		return types.Sandbox{}, err

@@ -33,6 +33,11 @@ func (c *Manager) Rollback(ctx context.Context, id types.SandboxID, snapshot str
 	if t.Kind != types.TemplateSnapshot || b.Source != string(id) {
 		return types.Sandbox{}, errdefs.Conflictf("%.80q is not a snapshot of sandbox %s: a sandbox can only be rolled back to its own snapshots", snapshot, id)
 	}
+	return c.inPlaceInTurn(ctx, h, types.Resources{}, func(h cluster.Handle) (types.Sandbox, error) { return c.rollBackNow(ctx, h, snapshot, b.ID) })
+}
+
+func (c *Manager) rollBackNow(ctx context.Context, h cluster.Handle, snapshot, checkpoint string) (types.Sandbox, error) {
+	id := h.Sandbox.ID
 	ctx, cancel := context.WithTimeout(ctx, h.Sandbox.Resources.SaveTimeout(c.cluster.Limits.CreateDeadline))
 	defer cancel()
 	permitted, release, err := c.cluster.LockForResume(ctx, &h)
@@ -46,7 +51,7 @@ func (c *Manager) Rollback(ctx context.Context, id types.SandboxID, snapshot str
 	return c.cluster.WithQuota(ctx, resumeQuota(&h), func() (types.Sandbox, error) {
 		var resp *agentv1.RollbackResponse
 		err := c.cluster.Command(ctx, &h, func(ctx context.Context) (err error) {
-			resp, err = h.Agent.Rollback(ctx, &agentv1.RollbackRequest{Id: string(id), CheckpointId: b.ID, Permitted: permitted})
+			resp, err = h.Agent.Rollback(ctx, &agentv1.RollbackRequest{Id: string(id), CheckpointId: checkpoint, Permitted: permitted})
 			return err
 		})
 		if err != nil {

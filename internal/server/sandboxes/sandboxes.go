@@ -36,8 +36,8 @@ type Manager struct {
 	pins      Pins
 	newPins   pinCounts
 
-	// MoveForResume moves a paused sandbox to a node that can run it. migration.New sets it.
-	MoveForResume func(ctx context.Context, id types.SandboxID, from types.NodeID) error
+	// MoveForResume moves a paused sandbox to a node that can run it: that of room, if it holds any. migration.New sets it.
+	MoveForResume func(ctx context.Context, id types.SandboxID, from types.NodeID, room *cluster.Reservation) error
 	// MoveRecoverable moves a recoverable sandbox, whose lock the caller holds. migration.New sets it.
 	MoveRecoverable func(ctx context.Context, box types.Sandbox, to types.NodeID) (types.Sandbox, error)
 	// Requirements returns what a sandbox needs from another node. migration.New sets it.

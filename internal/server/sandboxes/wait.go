@@ -20,12 +20,14 @@ import (
 // queue, they would use up their CreateDeadline.
 const maxQueuedOnNode = 64
 
-// room is what a create has reserved.
+// room is what a request has reserved.
 type room struct {
 	node *cluster.Reservation
 	// quota is nil unless the queue has reserved it.
 	quota *quota.Reservation
 }
+
+func (c *Manager) newRoom() *room { return &room{node: c.cluster.Nodes.NewReservation()} }
 
 func (r *room) release() {
 	r.node.Release(nil)
@@ -62,43 +64,66 @@ func (c *Manager) waitOf(ctx context.Context, req *CreateRequest) (time.Duration
 	return min(wait, cmp.Or(req.MaxWait, wait)), nil
 }
 
-// createInTurn waits for room, and then creates the sandbox. When the wait is over, it makes a last attempt without the queue.
+// turn is a client's request that waits for room.
+type turn struct {
+	rank  waitqueue.Rank
+	wait  time.Duration
+	quota quota.Request
+	// nodes determines the lane.
+	nodes *scheduler.Request
+	// take reserves capacity. It returns Done without any if waiting cannot help.
+	take func(*cluster.Reservation, waitqueue.Held) waitqueue.Result
+	// uses and moot are those of waitqueue.Request.
+	uses string
+	moot func() bool
+}
+
+// createInTurn waits for room, and then creates the sandbox.
 func (c *Manager) createInTurn(ctx context.Context, req *CreateRequest, o *createSpec, wait time.Duration) (types.Sandbox, error) {
 	o.volumes.Release(nil) // each attempt reserves them
-	held := &room{node: c.cluster.Nodes.NewReservation()}
-	defer held.release()
-	attempt := func() (types.Sandbox, error) {
+	t := turn{rank: waitqueue.Create, wait: wait, quota: o.quota, nodes: &o.request, uses: string(o.template)}
+	t.take = func(into *cluster.Reservation, held waitqueue.Held) waitqueue.Result { return takeAnywhere(o.request, into, held) }
+	return c.inTurn(ctx, &t, func(held *room) (types.Sandbox, error) {
 		now, err := c.prepare(ctx, req) // the template, the ceiling or a secret may have changed
 		if now.quota != o.quota {
 			held.release()
 		}
 		return c.attempt(ctx, *req, &now, held, err)
-	}
-	if err := c.cluster.AwaitUsage(ctx, o.quota.Project, o.quota.User); err != nil {
+	})
+}
+
+// inTurn calls attempt whenever the queue has reserved room, until that is not refused. When the wait is over, it makes a last attempt
+// without the queue.
+func (c *Manager) inTurn(ctx context.Context, t *turn, attempt func(*room) (types.Sandbox, error)) (types.Sandbox, error) {
+	held := c.newRoom()
+	defer held.release()
+	if err := c.cluster.AwaitUsage(ctx, t.quota.Project, t.quota.User); err != nil {
 		return types.Sandbox{}, err
 	}
 	place, full := c.cluster.Queue.Enter(waitqueue.Request{
-		Project: o.quota.Project, Lane: c.laneOf(o), Size: o.request.Resources, Try: func() waitqueue.Result { return c.reserve(o, held) },
+		Rank: t.rank, Project: t.quota.Project, Lane: c.laneOf(t), Size: t.quota.Size, Uses: t.uses, Moot: t.moot,
+		Try: func(nodes waitqueue.Held) waitqueue.Result { return c.reserve(t, held, nodes) },
 	})
 	if full != nil {
-		box, err := attempt()
+		box, err := attempt(held)
 		return box, explainRefusal(err, full.Error())
 	}
 	defer place.Leave()
-	waiting, cancel := context.WithTimeout(ctx, wait)
+	waiting, cancel := context.WithTimeout(ctx, t.wait)
 	defer cancel()
 	for {
 		if err := place.Wait(waiting); ctx.Err() != nil || errors.Is(err, errdefs.ErrUnavailable) {
 			return types.Sandbox{}, cmp.Or(ctx.Err(), err)
 		}
 		over, reserved := waiting.Err() != nil, held.quota != nil
-		box, err := attempt()
+		box, err := attempt(held)
 		if over {
-			return box, explainRefusal(err, fmt.Sprintf("the create has waited %v, its create-wait", wait))
+			return box, explainRefusal(err, fmt.Sprintf("the request has waited %v for room (create-wait)", t.wait.Round(time.Millisecond)))
 		}
 		if !reserved || !isRefusal(err) {
 			return box, err
 		}
+		held.release()
 	}
 }
 
@@ -118,39 +143,59 @@ func explainRefusal(err error, note string) error {
 	return fmt.Errorf("%w; %s", err, note)
 }
 
-func (c *Manager) laneOf(o *createSpec) waitqueue.Lane {
-	r := &o.request
+func (c *Manager) laneOf(t *turn) waitqueue.Lane {
+	r := t.nodes
 	lane := waitqueue.Lane{Nodes: fmt.Sprintf("%q %q %v %v", r.Engine, r.Only, r.Selector, r.Tolerations)}
-	if limits, _ := c.cluster.Quotas.OfUser(o.quota.User); limits != (types.Quota{}) {
-		lane.User = o.quota.User
+	if limits, _ := c.cluster.Quotas.OfUser(t.quota.User); limits != (types.Quota{}) {
+		lane.User = t.quota.User
 	}
 	return lane
 }
 
-// reserve takes both the quota and the capacity for a create, or neither.
-func (c *Manager) reserve(o *createSpec, into *room) waitqueue.Result {
-	switch now, ever := c.cluster.Quotas.Fits(o.quota); {
+// reserve takes both the quota and the capacity for a request, or neither.
+func (c *Manager) reserve(t *turn, into *room, held waitqueue.Held) waitqueue.Result {
+	switch now, ever := c.cluster.Quotas.Fits(t.quota); {
 	case !ever:
 		return waitqueue.Done
 	case !now:
 		return waitqueue.NoQuota
 	}
-	ask := o.request
-	ask.MaxCreating = maxQueuedOnNode
-	d := into.node.Place(ask)
+	if result := t.take(into.node, held); into.node.Node() == "" {
+		return result
+	}
+	if into.quota = c.cluster.Quotas.TryTake(t.quota); into.quota == nil {
+		into.release()
+		return waitqueue.NoQuota
+	}
+	return waitqueue.Done
+}
+
+// takeAnywhere reserves capacity on the best node that is not held.
+func takeAnywhere(ask scheduler.Request, into *cluster.Reservation, held waitqueue.Held) waitqueue.Result {
+	ask.MaxCreating, ask.Except = maxQueuedOnNode, held.Except(ask.Except)
+	d := into.Place(ask)
 	switch {
 	case d.TooLarge:
 		return waitqueue.Done
 	case !slices.ContainsFunc(d.Verdicts, scheduler.Verdict.Suitable) && slices.ContainsFunc(d.Verdicts, rejectsOnlyThis):
 		return waitqueue.NoNode
-	case len(d.Candidates) == 0 || !into.node.Take(d.Candidates[0], ask):
+	case len(d.Candidates) == 0 || !into.Take(d.Candidates[0], ask):
 		return waitqueue.NoCapacity
 	}
-	if into.quota = c.cluster.Quotas.TryTake(o.quota); into.quota == nil {
-		into.release()
-		return waitqueue.NoQuota
-	}
 	return waitqueue.Done
+}
+
+// takeNear reserves capacity on a sandbox's own node, or else on another that ask accepts.
+func takeNear(home types.NodeID, ask *scheduler.Request, into *cluster.Reservation, held waitqueue.Held) waitqueue.Result {
+	if !held[home] {
+		if now, ever := into.TakeRoom(home, ask.Resources); now || !ever && ask.Only != "" {
+			return waitqueue.Done
+		}
+	}
+	if ask.Only != "" {
+		return waitqueue.NoCapacity
+	}
+	return takeAnywhere(*ask, into, held)
 }
 
 // rejectsOnlyThis reports whether a node that rejects a request may accept others of its lane.

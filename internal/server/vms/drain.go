@@ -10,6 +10,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/server/cluster"
 	"github.com/cloister-dev/cloister/internal/server/scheduler"
+	"github.com/cloister-dev/cloister/internal/server/waitqueue"
 )
 
 // OnNode returns the VMs whose disks are on a node, in all projects.
@@ -20,17 +21,37 @@ func (vs *Manager) OnNode(node types.NodeID) []types.VM {
 	return slices.DeleteFunc(slices.Clone(vs.cfg.Records.VMs()), func(v types.VM) bool { return v.Node != node })
 }
 
+// moveRequest returns what a VM needs from another node. node is empty for any.
+func (vs *Manager) moveRequest(v *types.VM, node string) (scheduler.Request, error) {
+	ask := scheduler.Request{Project: v.Project, Resources: v.Size(), Engine: EngineName, VMs: vs.Hosts()}
+	err := errors.Join(constrain(vs.cluster, &ask, &Request{Node: node}), needNetworks(&ask, v), needHardware(vs.cluster, &ask, &v.Hardware))
+	return ask, err
+}
+
+// ClaimRoom lets a VM wait for room on another node. It returns nil if something else prevents the move.
+func (vs *Manager) ClaimRoom(ctx context.Context, v *types.VM) *cluster.Claim {
+	ask, err := vs.moveRequest(v, "")
+	if err != nil {
+		return nil
+	}
+	ask.Except = map[types.NodeID]bool{}
+	for _, n := range vs.cluster.Nodes.List(time.Now()) {
+		ask.Except[n.ID] = vs.checkMovable(v, n.ID) != nil
+	}
+	return vs.cluster.Claim(ctx, cluster.ClaimRequest{Rank: waitqueue.Move, From: v.Node, Asks: []scheduler.Request{ask}})
+}
+
 // PlanMove returns the best other node for a VM. Errors: ErrExhausted if none accepts it, ErrConflict if it runs and can resume on none.
 func (vs *Manager) PlanMove(v *types.VM) (types.NodeID, error) {
-	ask := scheduler.Request{Project: v.Project, Resources: v.Size(), Engine: EngineName, VMs: vs.Hosts()}
-	if err := errors.Join(constrain(vs.cluster, &ask, &Request{}), needNetworks(&ask, v), needHardware(vs.cluster, &ask, &v.Hardware)); err != nil {
+	ask, err := vs.moveRequest(v, "")
+	if err != nil {
 		return "", err
 	}
 	d := vs.cluster.Nodes.PlaceAmong(ask, time.Now(), func(n types.Node) bool { return n.ID != v.Node })
 	if len(d.Candidates) == 0 {
-		return "", cluster.Unmet(string(v.ID), &ask, &d, errdefs.Exhaustedf("no other node can accept VM %s: %s", v.Name, d.Explain(cluster.MaxExplained)))
+		err := errdefs.Exhaustedf("no other node can accept VM %s: %s", v.Name, d.Explain(cluster.MaxExplained))
+		return "", cluster.Unmet(string(v.ID), &ask, &d, cluster.MarkedAs(err, cluster.ErrNoTarget))
 	}
-	var err error
 	for _, to := range d.Candidates {
 		if err = vs.checkMovable(v, to); err == nil {
 			return to, nil
@@ -39,11 +60,17 @@ func (vs *Manager) PlanMove(v *types.VM) (types.NodeID, error) {
 	return "", err
 }
 
-// MoveAway moves a VM to the node that PlanMove chooses, and may use its reserved-disk. Errors: those of PlanMove and Move.
-func (vs *Manager) MoveAway(ctx context.Context, v *types.VM) error {
-	to, err := vs.PlanMove(v)
+// MoveAway moves a VM to the node of room or, if that is nil, to the one that PlanMove chooses. It may use that node's reserved-disk.
+// Errors: those of PlanMove and Move.
+func (vs *Manager) MoveAway(ctx context.Context, v *types.VM, room *cluster.Reservation) (err error) {
+	var to types.NodeID
+	if room != nil {
+		to = room.Node()
+	} else {
+		to, err = vs.PlanMove(v)
+	}
 	if err == nil {
-		_, err = vs.move(types.InProject(ctx, v.Project), string(v.ID), string(to), false)
+		_, err = vs.move(types.InProject(ctx, v.Project), string(v.ID), string(to), false, room)
 	}
 	return err
 }

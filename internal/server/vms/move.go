@@ -16,7 +16,6 @@ import (
 	"github.com/cloister-dev/cloister/internal/rpc/vmstream"
 	"github.com/cloister-dev/cloister/internal/rpc/wire"
 	"github.com/cloister-dev/cloister/internal/server/cluster"
-	"github.com/cloister-dev/cloister/internal/server/scheduler"
 )
 
 // Duplicate creates a copy of a VM that is off. The copy has the same disk, snapshots and size, and its own name, ID and addresses. The
@@ -101,23 +100,23 @@ func (vs *Manager) movesLive(v *types.VM, to types.NodeID) bool {
 // Errors: ErrNotFound, ErrConflict if a running VM cannot resume on the target, ErrExhausted or ErrUnavailable if the target does not
 // accept it.
 func (vs *Manager) Move(ctx context.Context, ref, node string) (VM, error) {
-	return vs.move(ctx, ref, node, true)
+	return vs.move(ctx, ref, node, true, nil)
 }
 
-// move is Move. Unless charged, it may use the target's reserved-disk.
-func (vs *Manager) move(ctx context.Context, ref, node string, charged bool) (VM, error) {
+// move is Move. Unless charged, it may use the target's reserved-disk. room is reserved on the target, or is nil.
+func (vs *Manager) move(ctx context.Context, ref, node string, charged bool, room *cluster.Reservation) (VM, error) {
 	v, err := vs.findUsable(ctx, ref)
 	if err != nil {
 		return VM{}, err
 	}
-	ask := scheduler.Request{Project: v.Project, Resources: v.Size(), Engine: EngineName, VMs: vs.Hosts()}
-	if err := errors.Join(constrain(vs.cluster, &ask, &Request{Node: node}), needNetworks(&ask, &v), needHardware(vs.cluster, &ask, &v.Hardware)); err != nil {
+	ask, err := vs.moveRequest(&v, node)
+	if err != nil {
 		return VM{}, err
 	}
 	if node == "" || ask.Only == v.Node {
 		return VM{}, errdefs.Conflictf("VM %s is on node %s; specify a different node", v.Name, vs.cluster.Nodes.NameOf(v.Node))
 	}
-	if d := vs.cluster.Nodes.Place(ask, time.Now()); len(d.Candidates) == 0 {
+	if d := vs.cluster.Nodes.Place(ask, time.Now()); len(d.Candidates) == 0 && !room.Covers(ask.Resources) {
 		return VM{}, fmt.Errorf("move VM %s: %w", v.Name, cluster.PlacementError(d))
 	}
 	if err := vs.checkMovable(&v, ask.Only); err != nil {

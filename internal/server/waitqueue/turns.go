@@ -5,6 +5,8 @@ import (
 	"maps"
 	"slices"
 	"time"
+
+	"github.com/cloister-dev/cloister/internal/core/types"
 )
 
 // Small requests would take each bit of room before a large one fits. Once another project has passed it, a request therefore holds up
@@ -13,6 +15,37 @@ const (
 	holdTime  = 30 * time.Second
 	holdPause = 2 * time.Minute
 )
+
+// maxServerHold limits how long one of the server's own requests holds nodes without a break.
+const maxServerHold = 10 * time.Minute
+
+// Held has the nodes whose free room is collected for an earlier request of the round.
+type Held map[types.NodeID]bool
+
+// Hold lets room collect on nodes for one of the server's own requests, which has lacked it for a time. The request may never fit, so holds
+// alternate with breaks of the same length. That length doubles from holdTime, in order to outlast the sandboxes in the way.
+func (h Held) Hold(nodes []types.NodeID, waited time.Duration) {
+	length := holdTime
+	for ; waited >= 2*length && length < maxServerHold; length = min(2*length, maxServerHold) {
+		waited -= 2 * length
+	}
+	if waited%(2*length) < length {
+		for _, id := range nodes {
+			h[id] = true
+		}
+	}
+}
+
+// Except returns a scheduling request's excluded nodes together with the held ones. It changes neither.
+func (h Held) Except(own map[types.NodeID]bool) map[types.NodeID]bool {
+	if len(h) == 0 {
+		return own
+	}
+	all := map[types.NodeID]bool{}
+	maps.Copy(all, own)
+	maps.Copy(all, h)
+	return all
+}
 
 // project is one project's part of the queue.
 type project struct {
@@ -34,15 +67,28 @@ type round struct {
 	// first has the first request that lacked capacity, and held is set while that holds up the others. Both are by Lane.Nodes.
 	first map[string]*Place
 	held  map[string]bool
+	nodes Held
+	// rank is the one that is being served.
+	rank Rank
 }
 
-// admit admits one request of each project in turn, until none fits. It requires mu.
+// admit admits the requests that fit, the highest rank first. It requires mu.
 func (q *Queue) admit(now time.Time) {
+	for _, p := range q.projects {
+		p.blocked = map[Lane]Result{}
+	}
+	r := round{now: now, first: map[string]*Place{}, held: map[string]bool{}, nodes: Held{}}
+	for r.rank = Interrupted; r.rank >= Create; r.rank-- {
+		q.admitRank(&r)
+	}
+}
+
+// admitRank admits one request of each project in turn, until none fits. It requires mu.
+func (q *Queue) admitRank(r *round) {
 	order := slices.SortedFunc(maps.Values(q.projects), func(a, b *project) int { return cmp.Compare(a.turn, b.turn) })
 	for _, p := range order {
-		p.next, p.blocked = 0, map[Lane]Result{}
+		p.next = 0
 	}
-	r := round{now: now, first: map[string]*Place{}, held: map[string]bool{}}
 	for ; len(order) > 0; order = order[1:] {
 		p := order[0]
 		w := r.nextOf(p)
@@ -50,12 +96,12 @@ func (q *Queue) admit(now time.Time) {
 			continue
 		}
 		if passed := r.first[w.request.Lane.Nodes]; passed != nil && w.lacks == NoCapacity {
-			q.projects[passed.request.Project].hold(passed, now)
+			q.projects[passed.request.Project].hold(passed, r.now)
 		}
 		if p.holder == w {
 			p.holder, p.holdUntil = nil, time.Time{}
 		}
-		w.waiting, w.notBefore = false, now.Add(retryInterval)
+		w.waiting, w.notBefore = false, r.now.Add(retryInterval)
 		w.done <- struct{}{}
 		q.turns++
 		p.turn, order = q.turns, append(order, p)
@@ -72,14 +118,14 @@ func (p *project) hold(w *Place, now time.Time) {
 func (r *round) nextOf(p *project) *Place {
 	for ; p.next < len(p.places); p.next++ {
 		w := p.places[p.next]
-		if !w.waiting {
+		if !w.waiting || w.request.Rank != r.rank {
 			continue
 		}
 		result := r.try(p, w)
 		if result == Done {
 			return w
 		}
-		if w.lacks = result; result != NoNode {
+		if w.lacks = result; result != NoNode && !w.request.isServers() {
 			p.blocked[w.request.Lane] = result
 		}
 	}
@@ -88,6 +134,12 @@ func (r *round) nextOf(p *project) *Place {
 
 // try calls a request's Try, unless it has to wait for another.
 func (r *round) try(p *project, w *Place) Result {
+	if w.request.Moot != nil && w.request.Moot() {
+		return Done
+	}
+	if w.request.isServers() {
+		return w.request.Try(r.nodes)
+	}
 	lane := w.request.Lane
 	if why := p.blocked[lane]; why != Done {
 		return why
@@ -98,7 +150,7 @@ func (r *round) try(p *project, w *Place) Result {
 	if r.now.Before(w.notBefore) {
 		return cmp.Or(w.lacks, NoCapacity)
 	}
-	result := w.request.Try()
+	result := w.request.Try(r.nodes)
 	if result == NoNode { // such requests do not block each other, so each round would try them all
 		w.notBefore = r.now.Add(retryInterval)
 	}

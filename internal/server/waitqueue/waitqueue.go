@@ -1,5 +1,5 @@
-// Package waitqueue orders the creates that wait for capacity or quota: first come, first served within a project, and in turn between
-// projects.
+// Package waitqueue orders the requests that wait for capacity or quota: by rank, then in turn between projects, and then first come, first
+// served.
 //
 // It decides only whose turn it is. Each request reserves its own room, in a callback that runs under the queue's mutex. The queue has no
 // goroutine and is not stored: the waiting callers take turns to drive it.
@@ -38,14 +38,35 @@ const (
 	NoNode
 )
 
-// Request is a create that may wait.
+// Rank is the kind of a request. Higher ranks get room first.
+type Rank int
+
+// The ranks.
+const (
+	// Create is for new sandboxes, including forks.
+	Create Rank = iota
+	// Resume is for a client's request to run a sandbox again.
+	Resume
+	// Move and Interrupted are the server's own requests. They have no lane, and are neither limited nor counted in a Summary.
+	Move
+	Interrupted
+)
+
+// Request is a request that may wait.
 type Request struct {
+	Rank    Rank
 	Project types.Project
 	Lane    Lane
 	Size    types.Resources
-	// Try reserves room. It must not block or call the queue.
-	Try func() Result
+	// Uses is the ID of the template or the paused sandbox that it needs.
+	Uses string
+	// Try reserves room on a node that is not held. It must not block or call the queue.
+	Try func(Held) Result
+	// Moot, if set, ends the wait out of turn by returning true. It has the restrictions of Try.
+	Moot func() bool
 }
+
+func (r *Request) isServers() bool { return r.Rank >= Move }
 
 // Lane identifies the requests of a project that compete for the same room. Only they wait for each other.
 type Lane struct {
@@ -112,8 +133,8 @@ func (q *Queue) Enter(r Request) (*Place, error) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	p := cmp.Or(q.projects[r.Project], &project{})
-	if len(p.places) >= MaxWaiting-q.places {
-		return nil, errdefs.Exhaustedf("%d creates of project %s are already waiting, which is its share of the queue", len(p.places), r.Project)
+	if len(p.places) >= MaxWaiting-q.places && !r.isServers() {
+		return nil, errdefs.Exhaustedf("%d requests of project %s are already waiting, which is its share of the queue", len(p.places), r.Project)
 	}
 	if len(p.places) == 0 {
 		q.turns++
@@ -142,7 +163,7 @@ func (w *Place) Wait(ctx context.Context) (err error) {
 		case <-q.changed:
 			q.update(func() {})
 		case <-q.closed:
-			err = errdefs.Unavailablef("the server stopped or stepped down while the create was waiting; retry")
+			err = errdefs.Unavailablef("the server stopped or stepped down while the request was waiting; retry")
 		case <-ctx.Done():
 			err = ctx.Err()
 		}
@@ -178,6 +199,20 @@ func (q *Queue) update(change func()) {
 	q.retry.Reset(retryInterval)
 }
 
+// InUse returns the Uses of all requests.
+func (q *Queue) InUse() map[string]bool {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	ids := map[string]bool{}
+	for _, p := range q.projects {
+		for _, w := range p.places {
+			ids[w.request.Uses] = true
+		}
+	}
+	delete(ids, "")
+	return ids
+}
+
 // Summary describes waiting requests.
 type Summary struct {
 	// ForCapacity and ForQuota count them by what they lack.
@@ -193,7 +228,7 @@ func (q *Queue) Summary(scope types.Scope) (s Summary) {
 	defer q.mu.Unlock()
 	for name, p := range q.projects {
 		for _, w := range p.places {
-			if !w.waiting || !scope.Sees(name) {
+			if !w.waiting || w.request.isServers() || !scope.Sees(name) {
 				continue
 			}
 			if s.Longest = max(s.Longest, time.Since(w.since)); w.lacks == NoQuota {

@@ -22,7 +22,7 @@ type pool struct {
 // use waits for some units and holds them for a while. It returns how long it waited.
 func (p *pool) use(project types.Project, units int64, hold time.Duration) time.Duration {
 	began := time.Now()
-	w, err := p.Enter(Request{Project: project, Try: func() Result {
+	w, err := p.Enter(Request{Project: project, Try: func(Held) Result {
 		if p.free.Load() < units {
 			return NoCapacity
 		}

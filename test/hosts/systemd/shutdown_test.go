@@ -70,3 +70,28 @@ func TestPoweroffMovesSandboxes(t *testing.T) {
 	srv.await("cloister sandbox show "+id, `node\s+srv`)
 	srv.awaitWork(id)
 }
+
+// TestRebootBesideAFullQueue reboots a node whose room and quota waiting creates would take.
+func TestRebootBesideAFullQueue(t *testing.T) {
+	lab := harness.NewLab(t)
+	srv, n1 := newHost(t, lab, "srv"), newHost(t, lab, "n1")
+	srv.Write("/root/.env", light(lab, asVariable)+"ONE_CLICK_RUN_QUICKCHECK=0\nCUBE_SANDBOX_NODE_IP="+srv.Addr.String()+"\n")
+	srv.ok("cloister up --env-file .env --detach")
+	token := strings.Fields(srv.ok("cloister token create 2>/dev/null"))[4]
+	n1.ok("cloister join " + srv.Addr.String() + " --service --max-sandboxes 2 --token " + token + light(lab, asFlag))
+	srv.await("cloister node ls", `n1\s+ready`)
+	srv.ok("cloister node cordon srv")
+	first, second := srv.startWork(""), srv.startWork("")
+	srv.ok("cloister project create other && cloister project quota default --sandboxes 1")
+	for _, project := range []string{"default", "other", "other"} {
+		srv.ok("systemd-run cloister sandbox create --timeout 1h --metadata cloister.dev/create-wait=10m --project " + project)
+	}
+	const waiting = `waiting creates\s+2 for capacity, 1 for quota`
+	srv.await("cloister status", waiting)
+
+	n1.Shutdown("reboot")
+	n1.Boot()
+	srv.awaitWork(first)
+	srv.awaitWork(second)
+	srv.await("cloister status", waiting)
+}
