@@ -68,7 +68,7 @@ type Restore struct {
 // RestoreDifference is an object that the server's records and the nodes disagree about.
 type RestoreDifference struct {
 	// Kind is node, sandbox, snapshot, replica, image, bucket, volume, missing_volume, missing_template, missing_image, vm, project, network,
-	// workshop, seat, injection, secret or ceiling.
+	// workshop, seat, injection, secret, ceiling, services or retention.
 	Kind string `json:"kind"`
 	ID   string `json:"id"`
 	// Node is the name of the node that has the object, if one does.

@@ -288,6 +288,7 @@ func (s *Server) loadRestore(ctx context.Context, cfg *Config) (err error) {
 		Dir: cfg.Dir, Store: cfg.Store, Cluster: s.Cluster, Templates: s.Templates,
 		Sandboxes: s.Sandboxes, Migration: s.Migration, Volumes: s.Volumes, VMs: s.VMs, Networks: s.Networks, Projects: s.Projects,
 		Workshops: s.Workshops, Images: s.VMImages, Ceilings: s.Ceilings, Secrets: s.Secrets,
+		SandboxPeriod: func(id types.SandboxID) time.Duration { return s.Retention.SandboxPeriod(id) },
 	})
 	if err != nil || s.Cluster.Restoring.Load() {
 		return err

@@ -63,7 +63,7 @@ type Sandbox struct {
 	// AutoPause means that the timeout pauses the sandbox instead of killing it. AutoPauseKind is the kind of that checkpoint.
 	AutoPause     bool           `json:"auto_pause,omitempty"`
 	AutoPauseKind CheckpointKind `json:"auto_pause_kind,omitempty"`
-	// PausedAt, PausedKind and PausedBytes are the time, kind and disk size of the checkpoint. They are zero unless the sandbox is paused.
+	// PausedAt is the time of the last pause. PausedKind and PausedBytes describe its checkpoint. They are zero unless the sandbox is paused.
 	PausedAt    time.Time      `json:"paused_at,omitzero"`
 	PausedKind  CheckpointKind `json:"paused_kind,omitempty"`
 	PausedBytes int64          `json:"paused_bytes,omitempty"`

@@ -150,7 +150,11 @@ func (a *Agent) stayPaused(ctx context.Context, in *instance, cause types.Cause)
 	if r.AwaitsMemory() {
 		r.Reason = "" // it promises a resume
 	}
-	r.Cause, r.Interrupted = cause, false
+	at := now() // its retention period starts here
+	if !r.EndAt.IsZero() {
+		r.EndAt = r.EndAt.Add(at.Sub(r.PausedAt))
+	}
+	r.Cause, r.Interrupted, r.PausedAt = cause, false, at
 	if err := a.apply(context.WithoutCancel(ctx), in, r, transition{event: "paused"}); err != nil {
 		return nil, wire.ToConnectError(err)
 	}

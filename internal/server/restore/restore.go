@@ -81,6 +81,8 @@ type Config struct {
 	Images    *vmimages.Manager
 	Ceilings  *ceiling.Manager
 	Secrets   *secrets.Manager
+	// SandboxPeriod returns a sandbox's own retention period, or 0.
+	SandboxPeriod func(types.SandboxID) time.Duration
 }
 
 // Manager tracks a pending restore. It is safe for concurrent use.

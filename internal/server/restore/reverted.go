@@ -105,6 +105,25 @@ func (m *Manager) services() (out []Difference) {
 	return out
 }
 
+// retention returns the projects and sandboxes with a retention period, which may have been raised or removed since the backup.
+func (m *Manager) retention(live []types.Sandbox) (out []Difference) {
+	for name, defaults := range m.cfg.Cluster.Defaults.All() {
+		if r := defaults.Retention; r != (types.Retention{}) {
+			period := func(rule types.RetentionRule) string { return cmp.Or(rule.Period, types.IntervalOff) }
+			advice := fmt.Sprintf("the project deletes unused objects (--paused %s --snapshots %s --templates %s): if that changed after the backup, repeat `cloister project retention %s`",
+				period(r.Paused), period(r.Snapshots), period(r.Templates), name)
+			out = append(out, Difference{Kind: "retention", ID: name, Advice: advice})
+		}
+	}
+	for i := range live {
+		if period := m.cfg.SandboxPeriod(live[i].ID); period > 0 {
+			advice := fmt.Sprintf("the sandbox is deleted after a pause of %v: if that changed after the backup, repeat set_paused_retention", period)
+			out = append(out, Difference{Kind: "retention", ID: string(live[i].ID), Node: m.cfg.Cluster.Nodes.NameOf(live[i].NodeID), Advice: advice})
+		}
+	}
+	return out
+}
+
 // missingImages returns the VM images whose file the server lacks.
 func (m *Manager) missingImages(ctx context.Context) (out []Difference) {
 	for _, im := range m.cfg.Images.List(ctx) {

@@ -55,7 +55,7 @@ func (m *Manager) Status(ctx context.Context) (Status, error) {
 		}
 		st.BackupCreatedAt, st.Differences = m.marker.BackupCreatedAt, slices.Concat(st.Differences, risks, owners, missing, m.moved())
 		live := m.liveSandboxes()
-		st.Differences = slices.Concat(st.Differences, m.workshops(ctx, live), m.injections(ctx, live), m.ceilings(live), m.services(), m.missingImages(ctx))
+		st.Differences = slices.Concat(st.Differences, m.workshops(ctx, live), m.injections(ctx, live), m.ceilings(live), m.services(), m.retention(live), m.missingImages(ctx))
 	}
 	slices.SortFunc(st.Differences, func(a, b Difference) int {
 		return cmp.Or(cmp.Compare(a.Kind, b.Kind), cmp.Compare(a.ID, b.ID), cmp.Compare(a.Node, b.Node))

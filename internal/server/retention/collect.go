@@ -6,6 +6,7 @@ import (
 	"errors"
 	"log/slog"
 	"maps"
+	"slices"
 	"sync"
 	"time"
 
@@ -87,8 +88,9 @@ func unlessChanged(err error) error {
 func (m *Manager) collectSandboxes(ctx context.Context) error {
 	var g errgroup.Group
 	g.SetLimit(maxConcurrent)
+	awaited := m.cfg.Cluster.Queue.InUse()
 	for _, e := range m.cfg.Cluster.Index.Entries() {
-		if box := &e.Sandbox; isDue(m.SandboxDeleteAt(box), time.Now()) && m.cfg.Cluster.Nodes.IsReporting(box.NodeID) {
+		if box := &e.Sandbox; isDue(m.SandboxDeleteAt(box), time.Now()) && !awaited[string(box.ID)] && m.cfg.Cluster.Nodes.IsReporting(box.NodeID) {
 			g.Go(func() error {
 				reason := "paused for longer than its project's retention period"
 				if m.SandboxPeriod(box.ID) > 0 {
@@ -103,12 +105,12 @@ func (m *Manager) collectSandboxes(ctx context.Context) error {
 
 func mayRun(e *cluster.Entry) bool { return !e.Sandbox.Gone() || cluster.IsLostWithNode(e) }
 
-// inUse returns the templates of the workshops, and of the sandboxes that can still run.
-func (m *Manager) inUse(ctx context.Context) (map[types.TemplateID]bool, error) {
-	busy := map[types.TemplateID]bool{}
+// inUse returns the IDs that waiting requests use, and those of the templates of workshops and of sandboxes that can still run.
+func (m *Manager) inUse(ctx context.Context) (map[string]bool, error) {
+	busy := m.cfg.Cluster.Queue.InUse()
 	for _, e := range m.cfg.Cluster.Index.Entries() {
 		if mayRun(e) {
-			busy[e.Sandbox.TemplateID] = true
+			busy[string(e.Sandbox.TemplateID)] = true
 		}
 	}
 	if m.cfg.Store == nil {
@@ -122,9 +124,21 @@ func (m *Manager) inUse(ctx context.Context) (map[types.TemplateID]bool, error) 
 		if unlessChanged(err) != nil {
 			return nil, err
 		}
-		busy[t.ID] = true
+		busy[string(t.ID)] = true
 	}
 	return busy, nil
+}
+
+// isOutlivedBySource reports whether a sandbox could still roll back to a snapshot after the snapshot's date.
+func (m *Manager) isOutlivedBySource(t *types.Template, busy map[string]bool) bool {
+	return t.Kind == types.TemplateSnapshot && slices.ContainsFunc(t.Builds, func(b types.Build) bool {
+		box, known := m.cfg.Cluster.Index.Get(types.SandboxID(b.Source))
+		if !known || box.Gone() && !m.cfg.Sandboxes.MayReturn(&box) {
+			return false
+		}
+		at := m.SandboxDeleteAt(&box)
+		return at.IsZero() || at.After(m.TemplateDeleteAt(t)) || busy[b.Source]
+	})
 }
 
 func (m *Manager) collectTemplates(ctx context.Context) error {
@@ -139,7 +153,7 @@ func (m *Manager) collectTemplates(ctx context.Context) error {
 	for i := range all {
 		t := &all[i]
 		delete(stale, string(t.ID))
-		if busy[t.ID] {
+		if busy[string(t.ID)] || m.isOutlivedBySource(t, busy) {
 			err = cmp.Or(err, m.Use(t))
 		} else if complete && isDue(m.TemplateDeleteAt(t), now) {
 			err = cmp.Or(err, unlessChanged(m.deleteTemplate(ctx, t.ID, now)))

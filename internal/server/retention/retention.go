@@ -88,7 +88,7 @@ func (m *Manager) SandboxDeleteAt(b *types.Sandbox) time.Time {
 
 // sandboxDeleteAt returns the earlier of the dates from the project's rule and the sandbox's own period.
 func (m *Manager) sandboxDeleteAt(b *types.Sandbox, own ownPeriod) time.Time {
-	if b.State != types.StatePaused || b.Interrupted || b.Metadata[types.KeyWorkshop] != "" {
+	if b.State != types.StatePaused || b.Interrupted || m.isSeat(b) {
 		return time.Time{}
 	}
 	paused := m.cfg.Cluster.PausedAt(b)
@@ -102,6 +102,16 @@ func (m *Manager) sandboxDeleteAt(b *types.Sandbox, own ownPeriod) time.Time {
 		}
 	}
 	return at
+}
+
+// isSeat reports whether a workshop owns a sandbox. Any client can set KeyWorkshop, and seats from before 0.4 lack KeySeat.
+func (m *Manager) isSeat(b *types.Sandbox) bool {
+	if b.Metadata[types.KeyWorkshop] == "" || m.cfg.Store == nil {
+		return false
+	}
+	return b.Metadata[types.KeySeat] != "" || slices.ContainsFunc(m.cfg.Store.Workshops(), func(w types.Workshop) bool {
+		return slices.ContainsFunc(w.Participants, func(p types.Participant) bool { return p.Machine == string(b.ID) })
+	})
 }
 
 // TemplateDeleteAt returns when a template or snapshot is deleted unless it is used, or the zero time.
@@ -140,6 +150,8 @@ func (m *Manager) ruleOf(t *types.Template) types.RetentionRule {
 		return types.RetentionRule{}
 	case t.Kind == types.TemplateSnapshot:
 		return rules.Snapshots
+	case slices.Contains(t.Names, templates.DefaultTemplate): // without it, the project's creates would get the cluster's
+		return types.RetentionRule{}
 	default:
 		return rules.Templates
 	}

@@ -14,6 +14,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/server/restore"
 	"github.com/cloister-dev/cloister/internal/server/sandboxes"
 	"github.com/cloister-dev/cloister/internal/server/servertest"
+	"github.com/cloister-dev/cloister/internal/server/templates"
 )
 
 // fixture is a running cluster with the template "built", the snapshot "saved" and a paused sandbox.
@@ -133,8 +134,16 @@ func TestObjectsInUseRemain(t *testing.T) {
 func TestRestoreRestartsThePeriods(t *testing.T) {
 	run(t, func(f *fixture) {
 		f.retain("20m")
+		f.retainOwn(time.Hour)
 		f.check(restore.Mark(f.dir, time.Now()))
 		f.restart(0)
+		st, err := f.Restore.Status(f.t.Context())
+		f.check(err)
+		for _, id := range []string{"default", string(f.box)} {
+			if !slices.ContainsFunc(st.Differences, func(d restore.Difference) bool { return d.Kind == "retention" && d.ID == id }) {
+				f.t.Errorf("the status omits the rule of %s: %+v", id, st.Differences)
+			}
+		}
 		f.wantAfter(25, "built", "saved", "paused")
 		f.check(f.Restore.Finish(f.t.Context(), true))
 		f.restart(0)
@@ -226,6 +235,73 @@ func TestAnEndedPeriodCannotBeExtended(t *testing.T) {
 		servertest.Sleep(time.Hour)
 		if err := f.Retention.SetSandboxPeriod(f.t.Context(), f.box, 0); !errors.Is(err, errdefs.ErrConflict) {
 			f.t.Errorf("got %v, want a conflict", err)
+		}
+	})
+}
+
+func TestOwnBaseOfAProjectRemains(t *testing.T) {
+	run(t, func(f *fixture) {
+		f.AddProjects(f.t, "team")
+		ctx := types.InProject(f.t.Context(), "team")
+		own, b, err := f.Templates.BuildTemplate(ctx, templates.BuildSpec{Name: "base", Recipe: servertest.RecipeFrom("a")})
+		f.check(err)
+		f.Node.FinishBuild(b.ID, "sha256:b2", "")
+		_, err = f.Projects.SetDefaults(f.t.Context(), "team", projects.DefaultsChange{RetainTemplates: new("2m")})
+		f.check(err)
+		servertest.Sleep(5 * time.Minute)
+		if got, err := f.Templates.GetTemplate(ctx, "base"); err != nil || got.ID != own.ID {
+			f.t.Errorf("base is %s, want %s: %v", got.ID, own.ID, err)
+		}
+	})
+}
+
+func TestSnapshotRemainsWhileItsSourceCanRollBack(t *testing.T) {
+	run(t, func(f *fixture) {
+		_, _, err := f.Sandboxes.Connect(f.t.Context(), f.box, servertest.HourConnect())
+		f.check(err)
+		f.retain("2m")
+		f.wantAfter(5, "saved", "running")
+		f.check(f.Sandboxes.Kill(f.t.Context(), f.box))
+		f.wantAfter(3)
+	})
+}
+
+func TestSnapshotRemainsAsLongAsItsPausedSource(t *testing.T) {
+	run(t, func(f *fixture) {
+		_, err := f.Projects.SetDefaults(f.t.Context(), "default", projects.DefaultsChange{RetainSnapshots: new("2m"), RetainPaused: new("6m")})
+		f.check(err)
+		f.wantAfter(5, "built", "saved", "paused")
+		f.wantAfter(3, "built")
+	})
+}
+
+func TestTemplateOfAWaitingCreateRemains(t *testing.T) {
+	run(t, func(f *fixture) {
+		f.retain("2m")
+		f.create("base")
+		f.Server.Cluster.Quotas.Set("", types.Quota{Sandboxes: 1})
+		req := sandboxes.CreateRequest{Template: "built", Timeout: time.Hour, Metadata: map[string]string{types.KeyCreateWait: "10m"}}
+		if _, err := f.Sandboxes.Create(f.t.Context(), req); !errors.Is(err, errdefs.ErrExhausted) {
+			f.t.Errorf("got %v, want the quota's refusal", err)
+		}
+	})
+}
+
+func TestOnlySeatsAreExempt(t *testing.T) {
+	run(t, func(f *fixture) {
+		f.retain("2m")
+		paused := func(seat string) types.Sandbox {
+			metadata := map[string]string{types.KeyWorkshop: "ws1", types.KeyParticipant: "1", types.KeySeat: "forged"}
+			return servertest.MustPause(f.t, f.Cluster, servertest.MustCreate(f.t, f.Cluster, sandboxes.CreateRequest{Timeout: time.Hour, Metadata: metadata, Seat: seat}).ID)
+		}
+		forged, seat, unmarked := paused(""), paused("real"), paused("")
+		f.check(f.Records.CreateWorkshop(f.t.Context(), types.Workshop{
+			ID: "ws1", Name: "course", Deadline: time.Now().Add(time.Hour), Participants: []types.Participant{{ID: "1", Machine: string(unmarked.ID)}},
+		}))
+		for box, want := range map[*types.Sandbox]bool{&forged: false, &seat: true, &unmarked: true} {
+			if got := f.Retention.SandboxDeleteAt(box).IsZero(); got != want {
+				f.t.Errorf("exempt: %t, with the metadata %v", got, box.Metadata)
+			}
 		}
 	})
 }
