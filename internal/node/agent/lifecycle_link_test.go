@@ -31,11 +31,21 @@ func (e watchedEngine) checkSingle(id types.SandboxID) {
 }
 
 func (e watchedEngine) Start(ctx context.Context, spec engine.Spec) error {
-	if servertest.Sleep(stepTime); e.w.noStarts.Load() {
+	if servertest.Sleep(stepTime); e.w.noStarts.Load() && !e.w.isNew(spec.ID) {
 		return errdefs.Unavailablef("no guest can start")
 	}
 	defer e.checkSingle(spec.ID)
 	return e.crashEngine.Start(ctx, spec)
+}
+
+// isNew reports whether a sandbox is being created.
+func (w *world) isNew(id types.SandboxID) bool {
+	s := w.leader.Load()
+	if s == nil {
+		return false
+	}
+	box, known := s.Cluster.Index.Get(id)
+	return box.State == types.StateCreating || !known && !s.Cluster.UsageIncomplete()
 }
 
 func (e watchedEngine) Thaw(ctx context.Context, id types.SandboxID) error {
@@ -89,6 +99,14 @@ func (l *link) Report(ctx context.Context, req *nodev1.ReportRequest) (*nodev1.R
 
 func (l *link) Get(ctx context.Context, req *agentv1.GetRequest) (*agentv1.GetResponse, error) {
 	return send(ctx, l, req, l.Agent.Get)
+}
+
+func (l *link) Create(ctx context.Context, req *agentv1.CreateRequest) (*agentv1.CreateResponse, error) {
+	return send(ctx, l, req, l.Agent.Create)
+}
+
+func (l *link) Snapshot(ctx context.Context, req *agentv1.SnapshotRequest) (*agentv1.SnapshotResponse, error) {
+	return send(ctx, l, req, l.Agent.Snapshot)
 }
 
 func (l *link) Pause(ctx context.Context, req *agentv1.PauseRequest) (*agentv1.PauseResponse, error) {

@@ -116,7 +116,18 @@ func operations() map[string]operation {
 		"pause":   requested(types.StatePaused, (*world).pause),
 		"resume":  requested(types.StateRunning, (*world).resume),
 		"restart": requested("", (*world).restart),
-		"reboot":  maintenance(func(w *world, h *member, _ types.SandboxID) { w.reboot(h) }),
+		"fork": func(w *world, id types.SandboxID, then types.SandboxState) types.SandboxState {
+			w.relieve()
+			w.awaitState(id, then)
+			result := make(chan error, 1)
+			w.requests.Go(func() { result <- w.fork(id) })
+			w.await("the fork", func() bool { return len(result) > 0 })
+			if err := <-result; (err == nil) != (then == types.StateRunning && len(w.box(id).Volumes) == 0) { // a volume has one writer
+				w.t.Errorf("the fork returned %v", err)
+			}
+			return then
+		},
+		"reboot": maintenance(func(w *world, h *member, _ types.SandboxID) { w.reboot(h) }),
 		"kill": func(w *world, id types.SandboxID, _ types.SandboxState) types.SandboxState {
 			w.check(w.Sandboxes.Kill(w.t.Context(), id))
 			return types.StateDeleted
@@ -131,7 +142,7 @@ func operations() map[string]operation {
 			_, resp, err := w.Nodes.Evacuate(w.t.Context(), h.cfg.Name, 0)
 			w.check(err)
 			tied := len(w.box(id).Volumes)
-			if len(resp.GetSandboxIds()) != 1-tied || len(resp.GetRemaining()) != 2*tied {
+			if slices.Contains(resp.GetSandboxIds(), string(id)) != (tied == 0) || len(resp.GetRemaining()) != 2*tied {
 				w.t.Fatalf("with %d volumes, the evacuation returned %v", tied, resp)
 			}
 			if tied > 0 {
@@ -200,6 +211,29 @@ func TestLifecyclePairs(t *testing.T) {
 					})
 				})
 			}
+		}
+	}
+}
+
+// TestLifecyclePairsInACrowd crosses the same with a full queue, a full quota and retention rules.
+func TestLifecyclePairsInACrowd(t *testing.T) {
+	t.Parallel()
+	for first, s := range stoppages() {
+		for second, op := range operations() {
+			t.Run(first+"/"+second, func(t *testing.T) {
+				t.Parallel()
+				withRoom(t, 3, 2, func(w *world) {
+					id := w.start(s.options...)
+					w.crowd(2)
+					s.begin(w, id)
+					w.pass(2500 * time.Millisecond)
+					if s.cause == types.CauseLowDisk && second == "pause" { // a full disk rejects a pause that would harm other projects
+						w.relieve()
+						w.pass(5 * time.Second)
+					}
+					w.wantOutcome(id, op(w, id, s.then))
+				})
+			})
 		}
 	}
 }

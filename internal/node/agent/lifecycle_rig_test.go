@@ -33,11 +33,16 @@ type world struct {
 	// leader is the server's current process, or nil.
 	leader     atomic.Pointer[server.Server]
 	stopServer func()
-	// noStarts makes every start of a guest fail.
+	// noStarts makes every start of an existing sandbox fail.
 	noStarts atomic.Bool
 	requests sync.WaitGroup
 	// ran is how long each sandbox has executed during calls of pass.
 	ran map[types.SandboxID]time.Duration
+	// Each new server gets the quota of the default project, and the jobs.
+	quota    types.Quota
+	jobs     []job
+	stopJobs []func()
+	workers  sync.WaitGroup
 }
 
 // member is a host of a world.
@@ -52,12 +57,19 @@ type member struct {
 
 func withWorld(t *testing.T, hosts int, test func(w *world)) {
 	t.Helper()
+	withRoom(t, hosts, 100, test)
+}
+
+// withRoom is withWorld with the memory and the CPUs for a number of small sandboxes on each host.
+func withRoom(t *testing.T, hosts int, room int64, test func(w *world)) {
+	t.Helper()
 	withCluster(t, 0, 0, func(c *realCluster) {
 		w := &world{realCluster: c, ran: map[types.SandboxID]time.Duration{}}
 		w.check(c.Records.DeleteNode(c.t.Context(), c.Node.ID))
 		w.startServer()
 		for i := range hosts {
 			m := newTestHost(c.t)
+			m.opt.Capacity.MilliCPU, m.opt.Capacity.MemoryBytes = room*small().MilliCPU, room*small().MemoryBytes
 			m.cfg.Name, m.cfg.Capacity, m.cfg.VolumesDir, m.near = fmt.Sprint("node", i), m.opt.Capacity, filepath.Join(m.dir, "volumes"), c.peers
 			m.logger, w.machines = w.log(m.cfg.Name), append(w.machines, m.host)
 			w.hosts = append(w.hosts, &member{node: &node{m: m}, levels: m.withLevels()})
@@ -92,13 +104,22 @@ func (w *world) startServer() {
 	})
 	w.stopServer = servertest.RunServer(w.t, w.Server)
 	w.leader.Store(w.Server)
+	w.Server.Cluster.Quotas.Set("", w.quota)
+	for _, j := range w.jobs {
+		w.runJob(j)
+	}
 }
 
 // killServer lets no further command of the server reach a node.
 func (w *world) killServer() {
 	w.leader.Store(nil)
+	w.Server.Cluster.Queue.Close()
+	for _, stop := range w.stopJobs {
+		stop()
+	}
 	w.stopServer()
 	w.requests.Wait()
+	w.workers.Wait()
 }
 
 func (w *world) crashServer() {

@@ -57,6 +57,8 @@ func (w *walk) request(b *belief, choice, step int) {
 		}
 	case choice < 24:
 		expect(types.StateRunning, w.resume(b.id))
+	case choice < 26:
+		w.t.Logf("step %d: fork of sandbox %s: %v", step, b.id, w.fork(b.id))
 	case choice < 29:
 		w.t.Logf("step %d: restart of sandbox %s: %v", step, b.id, w.restart(b.id))
 	default:
@@ -134,16 +136,19 @@ func (w *walk) verify(b *belief) {
 }
 
 // TestLifecycleWalk interrupts random requests with random failures. At most one copy of a sandbox runs, an acknowledged save stays until
-// its sandbox is killed, and whatever should run eventually does.
+// its sandbox is killed, and whatever should run eventually does. Odd seeds add a full queue, a full quota and retention rules.
 func TestLifecycleWalk(t *testing.T) {
 	t.Parallel()
 	for seed := range uint64(*walks) {
 		t.Run(strconv.FormatUint(seed, 10), func(t *testing.T) {
 			t.Parallel()
-			withWorld(t, 3, func(world *world) {
+			withRoom(t, 3, []int64{100, 4}[seed%2], func(world *world) {
 				w := &walk{world: world, random: rand.New(rand.NewPCG(seed, 0))}
 				for _, options := range [][]option{nil, {withAutoPause}, {withVolume}, {withVolume, withAutoPause}} {
 					w.all = append(w.all, &belief{id: w.start(options...), want: types.StateRunning})
+				}
+				if seed%2 == 1 {
+					w.crowd(5)
 				}
 				for step := range 25 {
 					w.step(step + 1)
