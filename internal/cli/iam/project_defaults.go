@@ -67,7 +67,7 @@ func (a iamCommands) projectCreateWait() *cobra.Command {
 	return &cobra.Command{
 		Use:   "create-wait NAME DURATION|off",
 		Short: "Set how long a project's creates wait for capacity or quota",
-		Long: "Set how long a project's creates wait for capacity or quota, up to 1h.\n\n" +
+		Long: "Set how long a project's creates, forks and resumes wait for capacity or quota, up to 1h.\n\n" +
 			"With off, a create that does not fit fails immediately. The metadata key cloister.dev/create-wait\n" +
 			"of a request takes precedence. The client's request timeout must allow for the wait.",
 		Example:           "  cloister project create-wait evals 10m",

@@ -8,7 +8,7 @@ import (
 )
 
 const (
-	// KeyCreateWait is the metadata key with the time that a create waits for capacity or quota.
+	// KeyCreateWait is the metadata key with the time that a sandbox's create, forks and resumes wait for capacity or quota.
 	KeyCreateWait = LabelPrefix + "create-wait"
 	// MaxCreateWait limits that time.
 	MaxCreateWait = time.Hour

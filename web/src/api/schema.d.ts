@@ -4585,7 +4585,7 @@ export interface components {
             checkpoint_every?: string;
             /** @description A request to save memory saves only the files if the sandbox's engine cannot save memory. */
             convert_saves?: boolean;
-            /** @description How long a create waits for capacity or quota, such as 45s. At most 1h. Absent for no waiting. */
+            /** @description How long a create, fork or resume waits for capacity or quota, such as 45s. At most 1h. Absent for no waiting. */
             create_wait?: string;
             /**
              * Format: date-time
@@ -4839,7 +4839,7 @@ export interface components {
             /** @description Finishing the restore can delete data of the object. */
             at_risk: boolean;
             id: string;
-            /** @description One of node, sandbox, snapshot, replica, image, bucket, volume, missing_volume, missing_template, missing_image, vm, project, network, workshop, seat, injection, secret, ceiling and services. */
+            /** @description One of node, sandbox, snapshot, replica, image, bucket, volume, missing_volume, missing_template, missing_image, vm, project, network, workshop, seat, injection, secret, ceiling, services and retention. */
             kind: string;
             /** @description Name of the node that has the object. */
             node?: string;
@@ -5509,7 +5509,7 @@ export interface components {
             checkpoint_every?: string;
             /** @description A request to save memory saves only the files if the sandbox's engine cannot save memory. Otherwise it is rejected. */
             convert_saves?: boolean;
-            /** @description How long a create waits for capacity or quota, such as 45s. At most 1h. Empty or off for no waiting. */
+            /** @description How long a create, fork or resume waits for capacity or quota, such as 45s. At most 1h. Empty or off for no waiting. */
             create_wait?: string;
             /**
              * @description The default engine of its new sandboxes and builds. Empty for the cluster's.

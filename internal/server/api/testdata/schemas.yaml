@@ -725,7 +725,7 @@ Project:
     enum: [gvisor, qemu, container]
   convert_saves: A request to save memory saves only the files if the sandbox's engine cannot save memory.
   checkpoint_every: The default interval between the recovery points of its sandboxes.
-  create_wait: How long a create waits for capacity or quota, such as 45s. At most 1h. Absent for no waiting.
+  create_wait: How long a create, fork or resume waits for capacity or quota, such as 45s. At most 1h. Absent for no waiting.
   build_env:
     description: The variables that a template retains from a build through E2B's API. Absent in a project from before 0.5, which retains all.
     enum: [non-secret, all, none]
@@ -848,7 +848,7 @@ Restore:
 
 RestoreDifference:
   _: An object that the server's records and the nodes disagree about.
-  kind: One of node, sandbox, snapshot, replica, image, bucket, volume, missing_volume, missing_template, missing_image, vm, project, network, workshop, seat, injection, secret, ceiling and services.
+  kind: One of node, sandbox, snapshot, replica, image, bucket, volume, missing_volume, missing_template, missing_image, vm, project, network, workshop, seat, injection, secret, ceiling, services and retention.
   node: Name of the node that has the object.
   at_risk: Finishing the restore can delete data of the object.
   advice: What the difference is, and how to resolve it.
@@ -1173,7 +1173,7 @@ UpdateProject:
     enum: [gvisor, qemu, container, ""]
   convert_saves: A request to save memory saves only the files if the sandbox's engine cannot save memory. Otherwise it is rejected.
   checkpoint_every: The interval between the recovery points of its new sandboxes, such as 5m. Empty or off for none.
-  create_wait: How long a create waits for capacity or quota, such as 45s. At most 1h. Empty or off for no waiting.
+  create_wait: How long a create, fork or resume waits for capacity or quota, such as 45s. At most 1h. Empty or off for no waiting.
   build_env:
     description: The variables that a template retains from a build through E2B's API.
     enum: [non-secret, all, none]
