@@ -239,6 +239,30 @@ func TestResumesAndForksWait(t *testing.T) {
 	}
 }
 
+// Otherwise the project's creates would take the quota on other nodes whenever the node of the volume is full.
+func TestResumeKeepsItsQuotaWhileItWaitsForRoom(t *testing.T) {
+	t.Parallel()
+	withRoom(t, 2, 1, func(w *world) {
+		id := w.start(withVolume)
+		other := w.start()
+		w.check(w.pause(id))
+		req := smallRequest()
+		req.Timeout = 20 * time.Second
+		_, err := w.Sandboxes.Create(types.InProject(w.t.Context(), "other"), req)
+		w.check(err)
+		w.setQuota(1)
+		w.startJob(job{"other", time.Hour})
+		w.check(w.Sandboxes.Kill(w.t.Context(), other))
+		w.pass(time.Second)
+		w.requests.Go(func() { _ = w.resume(id) })
+		w.pass(time.Second)
+		if _, use := w.Server.Cluster.Quotas.Of(""); use.Sandboxes != 1 {
+			w.t.Errorf("the waiting resume leaves its quota to creates: %+v", use)
+		}
+		w.awaitState(id, types.StateRunning)
+	})
+}
+
 func TestResumeWithoutCreateWait(t *testing.T) {
 	t.Parallel()
 	withRoom(t, 1, 1, func(w *world) {

@@ -82,7 +82,9 @@ type turn struct {
 func (c *Manager) createInTurn(ctx context.Context, req *CreateRequest, o *createSpec, wait time.Duration) (types.Sandbox, error) {
 	o.volumes.Release(nil) // each attempt reserves them
 	t := turn{rank: waitqueue.Create, wait: wait, quota: o.quota, nodes: &o.request, uses: string(o.template)}
-	t.take = func(into *cluster.Reservation, held waitqueue.Held) waitqueue.Result { return takeAnywhere(o.request, into, held) }
+	t.take = func(into *cluster.Reservation, held waitqueue.Held) waitqueue.Result {
+		return takeAnywhere(o.request, into, held)
+	}
 	return c.inTurn(ctx, &t, func(held *room) (types.Sandbox, error) {
 		now, err := c.prepare(ctx, req) // the template, the ceiling or a secret may have changed
 		if now.quota != o.quota {
@@ -152,7 +154,8 @@ func (c *Manager) laneOf(t *turn) waitqueue.Lane {
 	return lane
 }
 
-// reserve takes both the quota and the capacity for a request, or neither.
+// reserve takes both the quota and the capacity for a request, or neither. Only a resume keeps its quota while it lacks capacity: creates
+// on other nodes would take that, and the two might never be free together.
 func (c *Manager) reserve(t *turn, into *room, held waitqueue.Held) waitqueue.Result {
 	switch now, ever := c.cluster.Quotas.Fits(t.quota); {
 	case !ever:
@@ -160,14 +163,19 @@ func (c *Manager) reserve(t *turn, into *room, held waitqueue.Held) waitqueue.Re
 	case !now:
 		return waitqueue.NoQuota
 	}
-	if result := t.take(into.node, held); into.node.Node() == "" {
+	result := t.take(into.node, held)
+	if into.node.Node() == "" && (result != waitqueue.NoCapacity || t.rank != waitqueue.Resume) {
+		into.release()
 		return result
 	}
-	if into.quota = c.cluster.Quotas.TryTake(t.quota); into.quota == nil {
+	if into.quota == nil {
+		into.quota = c.cluster.Quotas.TryTake(t.quota)
+	}
+	if into.quota == nil {
 		into.release()
 		return waitqueue.NoQuota
 	}
-	return waitqueue.Done
+	return result
 }
 
 // takeAnywhere reserves capacity on the best node that is not held.
