@@ -292,6 +292,24 @@ func TestWaitingForkDoesNotDelayADrain(t *testing.T) {
 	})
 }
 
+func TestStopFailsAWaitingForkAsAWhole(t *testing.T) {
+	t.Parallel()
+	withWorld(t, 1, func(w *world) {
+		id := w.start()
+		w.setQuota(2)
+		w.requests.Go(func() {
+			forks, err := w.Sandboxes.Fork(w.t.Context(), id, sandboxes.ForkRequest{Count: 2, Timeout: time.Hour})
+			if !errors.Is(err, errdefs.ErrUnavailable) {
+				w.t.Errorf("got %+v, %v; want an error for the whole call", forks, err)
+			}
+		})
+		w.pass(5 * time.Second)
+		w.Server.Cluster.Queue.Close()
+		w.pass(5 * time.Second)
+		w.start() // the first fork no longer uses the quota
+	})
+}
+
 func TestRetentionStartsWhenAnInterruptedSandboxIsPaused(t *testing.T) {
 	t.Parallel()
 	withWorld(t, 1, func(w *world) {

@@ -3,6 +3,7 @@ package sandboxes
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"maps"
@@ -108,11 +109,21 @@ func (c *Manager) Fork(ctx context.Context, id types.SandboxID, req ForkRequest)
 	msg := forkMessage(h.Sandbox, point, req.Timeout)
 	msg.Metadata, msg.OwnToken = types.StampOwner(ctx, msg.GetMetadata()), c.ownTokens()
 	forks := c.startForks(ctx, &forkSpec{source: &h.Sandbox, msg: msg, waitUntil: waitUntil}, &inject, req.Count)
-	if err := caller.Err(); err != nil {
+	if err := cmp.Or(caller.Err(), c.stopError(forks)); err != nil {
 		c.killForks(context.WithoutCancel(ctx), id, forks)
 		return nil, fmt.Errorf("fork sandbox %s: %w", id, err)
 	}
 	return forks, nil
+}
+
+// stopError returns the error of a fork that the server's stop has ended. The whole call must fail with it, because only that is repeated.
+func (c *Manager) stopError(forks []Fork) error {
+	for i := range forks {
+		if errors.Is(forks[i].Err, errdefs.ErrUnavailable) && c.cluster.Queue.IsClosed() {
+			return forks[i].Err
+		}
+	}
+	return nil
 }
 
 // checkCordon returns ErrConflict if a source's node is cordoned, and its forks can use no other.
