@@ -50,8 +50,11 @@ func TestAgentsOfReleasedTemplatesAreUpdated(t *testing.T) {
 	if out := cli("template update-agent --project all --dry-run"); strings.Count(out, "outdated") != 2 || !strings.Contains(out, "default,v1") {
 		t.Errorf("dry run:\n%s", out)
 	}
-	if out := cli("template update-agent --project all"); strings.Count(out, "updated") != 2 {
+	if out := cli("template update-agent --project all"); strings.Count(out, "updated") != 1 || strings.Count(out, "skipped") != 1 {
 		t.Errorf("update:\n%s", out)
+	}
+	if out := cli("template update-agent --project all --rerun-start"); strings.Count(out, "updated") != 1 {
+		t.Errorf("update with start commands:\n%s", out)
 	}
 	for _, name := range []string{"app", "app:v1"} {
 		if agent, after := inspect(name); agent == oldAgent || after != before || !strings.Contains(after, "started") {

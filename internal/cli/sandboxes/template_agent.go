@@ -21,7 +21,7 @@ type agentUpdate struct {
 	Project  string   `json:"project"`
 	Template string   `json:"template"`
 	Tags     []string `json:"tags"`
-	// Result is "outdated", "updated" or "failed".
+	// Result is "outdated", "skipped", "updated" or "failed".
 	Result string `json:"result"`
 
 	id    string
@@ -29,24 +29,27 @@ type agentUpdate struct {
 }
 
 func (tc templateCommands) templateUpdateAgent() *cobra.Command {
-	var dryRun bool
+	var dryRun, rerunStart bool
 	c := &cobra.Command{
 		Use:   "update-agent [NAME...]",
 		Short: "Give templates the current guest agent",
 		Long: "Give templates the current guest agent. Without a name, update all of the project's templates.\n\n" +
 			"Each tagged build whose agent is from an earlier release is built again from its own files, which needs\n" +
-			"no network. Its start command and its services run again. Existing sandboxes and snapshots retain their agent.",
+			"no network. Its services start again. Existing sandboxes and snapshots retain their agent.\n\n" +
+			"A start command would run again without the build-only variables, such as credentials, that it had.\n" +
+			"Your builds with a start command are therefore skipped, unless you pass --rerun-start.",
 		Example:           "  cloister template update-agent --project all --dry-run\n  cloister template update-agent base",
 		ValidArgsFunction: tc.Complete(0, TemplateNames),
 		RunE: func(c *cobra.Command, names []string) error {
-			return tc.updateAgents(c.Context(), names, dryRun)
+			return tc.updateAgents(c.Context(), names, dryRun, rerunStart)
 		},
 	}
 	c.Flags().BoolVar(&dryRun, "dry-run", false, "only list the outdated builds")
+	c.Flags().BoolVar(&rerunStart, "rerun-start", false, "also update builds with a start command, which then runs without build-only variables")
 	return c
 }
 
-func (tc templateCommands) updateAgents(ctx context.Context, names []string, dryRun bool) error {
+func (tc templateCommands) updateAgents(ctx context.Context, names []string, dryRun, rerunStart bool) error {
 	cn, err := tc.Target.Connect()
 	if err != nil {
 		return err
@@ -58,6 +61,11 @@ func (tc templateCommands) updateAgents(ctx context.Context, names []string, dry
 	var failures []error
 	for i := 0; i < len(updates) && !dryRun && ctx.Err() == nil; i++ {
 		u := &updates[i]
+		if u.build.StartCommand != "" && !rerunStart && !strings.HasPrefix(u.Template, "builtin/") {
+			u.Result = "skipped"
+			_, _ = fmt.Fprintf(tc.Err, "warning: %s has a start command: pass --rerun-start if that needs no build-only variable, or else build it again\n", u.Template)
+			continue
+		}
 		u.Result = "updated"
 		if err := tc.updateAgent(ctx, cn.InProject(u.Project), u); err != nil {
 			u.Result, failures = "failed", append(failures, fmt.Errorf("update template %s: %w", u.Template, cn.Check(err)))
