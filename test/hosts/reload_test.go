@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -101,6 +102,11 @@ func TestReload(t *testing.T) {
 	if daemonPID(host) != first {
 		t.Fatal("a failed reload has replaced the daemon")
 	}
+	if out := mustRun(t, host, "status"); strings.Contains(out, "finishing") {
+		t.Errorf("the serving process is listed as finishing:\n%s", out)
+	}
+	log := filepath.Join(host.DataDir(), "cloister.log")
+	move(log, log+".1")
 
 	key, err := c.Client().CreateKey(t.Context(), client.CreateKeyRequest{Name: "leaked", Role: "sandboxes"})
 	if err != nil {
@@ -124,7 +130,12 @@ func TestReload(t *testing.T) {
 		}
 	}
 	stopCreates()
-	hasAll(t, mustRun(t, host, "status"), 0, 0, fmt.Sprintf("finishing process %d,", first))
+	if info, err := os.Stat(log); err != nil || info.Size() == 0 {
+		t.Errorf("the reloads have not reopened the log: %v", err)
+	}
+	if out := mustRun(t, host, "status"); strings.Count(out, fmt.Sprintf("process %d,", first)) != 1 {
+		t.Errorf("process %d is not listed once as finishing:\n%s", first, out)
+	}
 	hasAll(t, mustRun(t, host, "status", "-o", "json"), 0, 0, fmt.Sprintf(`"pid": %d,`, first))
 	out, code := host.Run(t.Context(), "sh", "-c", `"$0" down --wait-commands 1s --data-dir "$1" 2>&1`, harness.Binary(t), host.DataDir())
 	hasAll(t, out, code, 6, "open SDK commands", "keeps running")
@@ -135,7 +146,6 @@ func TestReload(t *testing.T) {
 	}
 
 	mustRun(t, host, "sandbox", "exec", kept, "rm /tmp/stop")
-	write(settings, "reload-grace: 1s")
 	endsWith := func(event func()) {
 		t.Helper()
 		wait, pid := open(admin, kept), daemonPID(host)
@@ -144,6 +154,9 @@ func TestReload(t *testing.T) {
 		wait()
 		awaitExit(t, pid)
 	}
+	old := daemonPID(host)
+	endsWith(func() { _ = syscall.Kill(old, syscall.SIGTERM) })
+	write(settings, "reload-grace: 1s")
 	endsWith(func() { mustRun(t, host, "down") })
 	awaitExit(t, first)
 	mustRun(t, host, "resume")

@@ -1,6 +1,7 @@
 package daemoncmd
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -18,6 +19,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/daemon/config"
 	"github.com/cloister-dev/cloister/internal/daemon/datadir"
 	"github.com/cloister-dev/cloister/internal/daemon/handover"
+	"github.com/cloister-dev/cloister/internal/daemon/systemd"
 	"github.com/cloister-dev/cloister/internal/daemon/upgrade"
 )
 
@@ -71,6 +73,11 @@ func (dc commands) successorOf(s *settings) func() (*exec.Cmd, error) {
 		in, err := dc.invocation(s, nil)
 		cmd := exec.Command(binary, reloadedCommand, "--data-dir="+s.DataDir, "--"+daemon.EventsFlag) //nolint:gosec,noctx // the installed binary, which outlives this process
 		cmd.Env, cmd.Stdout, cmd.Stderr = slices.Concat(environ, in.Environ), os.Stdout, os.Stderr
+		if systemd.Of(context.Background(), os.Getpid()) == "" { // it is detached, and its log may need a rotation or have had one
+			if log, err := openLog(s.DataDir); err == nil { // its finalizer closes it
+				cmd.Stdout, cmd.Stderr = log, log
+			}
+		}
 		return cmd, errors.Join(missing, err)
 	}
 }

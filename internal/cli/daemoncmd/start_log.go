@@ -12,7 +12,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/daemon/datadir"
 )
 
-// maxLog is the size in bytes above which a start rotates the daemon's log.
+// maxLog is the size in bytes above which a start or a reload rotates the daemon's log.
 const maxLog = 32 << 20
 
 func openLog(dir string) (*os.File, error) {

@@ -121,15 +121,20 @@ func (d *Daemon) reports() []*report {
 	return slices.Collect(maps.Values(d.finishing))
 }
 
-// Finishing returns the daemons that still have connections, oldest first.
-func (d *Daemon) Finishing() (all []client.FinishingProcess) {
+// Finishing returns the other processes that still have connections, oldest first. Each failed reload adds a report for its process.
+func (d *Daemon) Finishing() []client.FinishingProcess {
+	byPID := map[int]client.FinishingProcess{}
 	for _, r := range d.reports() {
-		if r.isLive() {
-			all = append(all, r.FinishingProcess)
+		if !r.isLive() || r.PID == os.Getpid() {
+			continue
 		}
+		p, other := r.FinishingProcess, byPID[r.PID]
+		if p.Connections += other.Connections; other.Deadline.After(p.Deadline) {
+			p.Deadline = other.Deadline
+		}
+		byPID[r.PID] = p
 	}
-	slices.SortFunc(all, func(a, b client.FinishingProcess) int { return a.Deadline.Compare(b.Deadline) })
-	return all
+	return slices.SortedFunc(maps.Values(byPID), func(a, b client.FinishingProcess) int { return a.Deadline.Compare(b.Deadline) })
 }
 
 // Commands returns the number of commands that SDKs have open through the finishing daemons. A stop would end those too.

@@ -112,6 +112,8 @@ func (s *Successor) advance(ctx context.Context, message any, want string) error
 			return context.Cause(ctx)
 		case state, running := <-s.states:
 			switch reason, failed := strings.CutPrefix(state, stateError); {
+			case !running && want == statePrepared:
+				return errors.New("the new process exited during its start: the binary may be damaged, or older than 0.6, which needs a restart")
 			case !running:
 				return errors.New("the new process exited during its start: see `cloister logs`")
 			case failed:
