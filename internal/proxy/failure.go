@@ -265,7 +265,7 @@ func (f *failure) endsStream(h http.Header) bool {
 func endOfStream(code connect.Code, message string) []byte {
 	const endFlag = 2
 	raw, _ := json.Marshal(map[string]map[string]string{"error": {"code": code.String(), "message": message}}) // strings never fail
-	return append(binary.BigEndian.AppendUint32([]byte{endFlag}, uint32(len(raw))), raw...)                            //nolint:gosec // a short text
+	return append(binary.BigEndian.AppendUint32([]byte{endFlag}, uint32(len(raw))), raw...)                    //nolint:gosec // a short text
 }
 
 func orAny(headers string) string {
