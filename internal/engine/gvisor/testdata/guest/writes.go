@@ -46,6 +46,8 @@ func blockWrites() error {
 		blockedWrites = append(blockedWrites, w)
 		go func() {
 			runtime.LockOSThread()
+			// Go preempts with SIGURG. One that arrives late would end the call, as on Linux.
+			_ = unix.PthreadSigmask(unix.SIG_BLOCK, &unix.Sigset_t{Val: [16]uint64{1 << (unix.SIGURG - 1)}}, nil)
 			w.thread = unix.Gettid()
 			defer unix.Close(fds[1])
 			var n int
