@@ -156,6 +156,36 @@ func TestInterruptedSandboxWaitsForAnotherNode(t *testing.T) {
 	})
 }
 
+// An evacuation can bring a node more sandboxes than fit. They wait, and take nothing from those that run there.
+func TestRunningSandboxKeepsItsRoomOnAnOverbookedNode(t *testing.T) {
+	t.Parallel()
+	for name, tc := range map[string]struct {
+		size types.Resources
+		want error
+	}{
+		"restart":     {small(), nil},
+		"less memory": {types.Resources{MemoryBytes: small().MemoryBytes / 2}, nil},
+		"more disk":   {types.Resources{DiskBytes: 2 * small().DiskBytes}, nil},
+		"more memory": {types.Resources{MemoryBytes: 2 * small().MemoryBytes}, errdefs.ErrExhausted},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			withRoom(t, 2, 3, func(w *world) {
+				waiting, running := w.start(withTripleSize), w.start()
+				_, _, err := w.Nodes.Evacuate(w.t.Context(), w.home(waiting).cfg.Name, 0)
+				w.check(err)
+				w.await("the move", func() bool { return w.home(waiting) == w.home(running) })
+				if _, err := w.Sandboxes.Resize(w.t.Context(), running, tc.size); !errors.Is(err, tc.want) {
+					w.t.Errorf("got %v, want %v", err, tc.want)
+				}
+				if got := w.box(running).State; got != types.StateRunning {
+					w.t.Errorf("it is %s", got)
+				}
+			})
+		})
+	}
+}
+
 func TestDrainGetsRoomBeforeCreates(t *testing.T) {
 	t.Parallel()
 	for name, tc := range map[string]struct {

@@ -7,7 +7,6 @@ import (
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
-	"github.com/cloister-dev/cloister/internal/node/journal"
 	agentv1 "github.com/cloister-dev/cloister/internal/rpc/gen/agent/v1"
 	"github.com/cloister-dev/cloister/internal/rpc/wire"
 )
@@ -43,7 +42,7 @@ func (sv *saver) checkResize(ctx context.Context, in *instance, size types.Resou
 	case size.DiskBytes < r.Resources.DiskBytes:
 		return errdefs.Invalidf("a disk cannot shrink: it has %s, and %s was requested", types.FormatBytes(r.Resources.DiskBytes), types.FormatBytes(size.DiskBytes))
 	case r.State == types.StateRunning && in.alive():
-		freed = journal.Amount{Sandboxes: 1, Resources: r.Resources}
+		freed = totals.ReusableBy(&r, size)
 	case r.State != types.StatePaused:
 		return in.stateError(&r)
 	case r.Guarded && !permitted:

@@ -89,10 +89,26 @@ func (r *Record) keepsRoom() bool {
 
 // KeptFor returns the part of Kept that a sandbox may allocate.
 func (l *Totals) KeptFor(r *Record) Amount {
-	if r.Interrupted {
+	switch {
+	case !r.Interrupted:
+		return Amount{}
+	case r.Cause == types.CauseRestart:
 		return l.Kept
+	default:
+		return Amount{Sandboxes: l.Kept.Sandboxes - l.Restarting.Sandboxes, Resources: l.Kept.Resources.Sub(l.Restarting.Resources)}
 	}
-	return Amount{}
+}
+
+// ReusableBy returns what a running sandbox may count as free in order to boot with a size. Kept limits only the resources that grow.
+func (l *Totals) ReusableBy(r *Record, size types.Resources) Amount {
+	kept := l.Kept
+	if size.MilliCPU > r.Resources.MilliCPU {
+		kept.Resources.MilliCPU = 0
+	}
+	if size.MemoryBytes > r.Resources.MemoryBytes {
+		kept.Resources.MemoryBytes = 0
+	}
+	return kept.add(r.Resources)
 }
 
 // without returns the totals with an amount less allocated.

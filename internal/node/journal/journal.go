@@ -171,6 +171,9 @@ func (l *Totals) count(r *Record, sign int) {
 	}
 	if r.keepsRoom() && r.NeededToResume().Fits(l.MaxKept) {
 		l.Kept = change(l.Kept, r.NeededToResume())
+		if r.Cause == types.CauseRestart {
+			l.Restarting = change(l.Restarting, r.NeededToResume())
+		}
 	}
 	if r.State.Ended() {
 		return

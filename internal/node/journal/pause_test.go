@@ -86,6 +86,29 @@ func TestPausedSandboxAllocatesCheckpoint(t *testing.T) {
 	}
 }
 
+// A restart pauses its sandbox for a moment. Another interrupted sandbox, for which the node is too full, must not start in that moment.
+func TestRestartKeepsItsRoom(t *testing.T) {
+	j := open(t, times(small(), 1))
+	pause := func(r Record) Record {
+		r = put(t, j, r.next(types.StatePausing))
+		return put(t, j, r.next(types.StatePaused))
+	}
+	waiting := pause(run(t, j))
+	restarting := run(t, j)
+	restarting.Interrupted, restarting.Cause = true, types.CauseRestart
+	restarting = pause(restarting)
+	waiting.Interrupted, waiting.Cause = true, types.CauseEvacuation
+	waiting = put(t, j, waiting.next(types.StatePaused))
+	verify(t, j)
+	if _, err := j.Readmit(t.Context(), waiting.next(types.StateResuming)); !errors.Is(err, errdefs.ErrExhausted) {
+		t.Fatalf("the resume of the other sandbox returned %v", err)
+	}
+	if _, err := j.Readmit(t.Context(), restarting.next(types.StateResuming)); err != nil {
+		t.Error(err)
+	}
+	verify(t, j)
+}
+
 // Stopping a paused sandbox allocates nothing more, even if others have taken the remaining capacity.
 func TestPausedSandboxStopsOnFullNode(t *testing.T) {
 	for _, end := range []types.SandboxState{types.StatePaused, types.StateMigrating} {

@@ -201,6 +201,8 @@ type Totals struct {
 	Paused int
 	// Kept is what the interrupted sandboxes need to run again. Only they may allocate it. With Allocated, it can exceed the capacity.
 	Kept Amount
+	// Restarting is the part of Kept for sandboxes that are in the middle of a restart. Other interrupted sandboxes may not allocate it.
+	Restarting Amount
 	// MaxKept is the capacity when the journal was opened. A larger sandbox would only block the node, so it keeps nothing.
 	MaxKept types.Resources
 	// Warm covers the unclaimed warm sandboxes.
