@@ -64,7 +64,7 @@ test test-integration test-slow test-full:
 
 .PHONY: test-python
 test-python: test-setup ## run the tests of the Python SDK; PYTHON_PACKAGES=newest replaces the locked versions
-	@$(RUNNER) run TestPythonSDK TestPythonSDKUnderMaintenance TestPythonSDKLeavesStoppingServers TestPythonPages
+	@$(RUNNER) run TestPythonSDK TestPythonSDKUnderMaintenance TestPythonSDKLeavesStoppingServers TestPythonPages TestEvaluationTutorial
 
 suites: ## list the suites; SUITES='sdk vms' limits a test target to those
 	@go run ./test/runner suites

@@ -129,6 +129,22 @@ func TestPythonPages(t *testing.T) {
 	runSteps(t, d, pythonExamples(t, python), 8*time.Minute, nil)
 }
 
+// TestEvaluationTutorial runs the evaluation tutorial with a local registry in place of Docker Hub.
+func TestEvaluationTutorial(t *testing.T) {
+	t.Parallel()
+	python := harness.Python(t, "sdk")
+	hub, image := registry.New(t, ""), registry.Image(t, v1.Config{}, harness.TinyTree(t))
+	hub.Push("debian:12", image)
+	hub.Push("debian:13", image)
+	d := harness.Start(t, "--outbound-hosts", hub.Addr)
+	lab := step{script: "export REGISTRY=" + hub.Addr + "\n"}
+	runSteps(t, d, append([]step{lab}, readStepsWith(t, "docs/tutorial/run-an-evaluation.md", python)...), 10*time.Minute, []string{"REGISTRY="})
+	sandboxes, err := d.Client().CountSandboxes(t.Context(), client.ListSandboxesOptions{})
+	if _, gone := d.Client().GetProject(t.Context(), "evals"); sandboxes > 0 || err != nil || !client.IsNotFound(gone) {
+		t.Errorf("after the clean-up: %d sandboxes (%v), and the project: %v", sandboxes, err, gone)
+	}
+}
+
 // pythonExamples returns steps that run the Python programs of examples/, and check that they leave no sandbox.
 func pythonExamples(t *testing.T, python string) []step {
 	t.Helper()

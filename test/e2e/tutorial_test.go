@@ -16,7 +16,6 @@ import (
 
 	v1 "github.com/google/go-containerregistry/pkg/v1"
 
-	"github.com/cloister-dev/cloister/client"
 	"github.com/cloister-dev/cloister/test/harness"
 	"github.com/cloister-dev/cloister/test/registry"
 )
@@ -45,22 +44,6 @@ func TestWorkspaceTutorial(t *testing.T) {
 	d := harness.Start(t, "--host-paths", projects, "--outbound-hosts", hub.Addr)
 	lab := step{script: fmt.Sprintf("export PROJECTS=%q IMAGE=%q\nssh() { command ssh -F ~/.ssh/config \"$@\"; }\n", projects, image)} // ssh ignores HOME
 	runSteps(t, d, append([]step{lab}, readSteps(t, page)...), 8*time.Minute, []string{"PROJECTS=", "IMAGE=", `echo "host-paths`, "sudo cloister down "})
-}
-
-// TestEvaluationTutorial runs the evaluation tutorial with a local registry in place of Docker Hub.
-func TestEvaluationTutorial(t *testing.T) {
-	t.Parallel()
-	hub, image := registry.New(t, ""), registry.Image(t, v1.Config{}, harness.TinyTree(t))
-	hub.Push("debian:12", image)
-	hub.Push("debian:13", image)
-	d := harness.Start(t, "--outbound-hosts", hub.Addr)
-	harness.InstallPackages(t, filepath.Join(harness.Root(), "test", "e2e"))
-	lab := step{script: "export REGISTRY=" + hub.Addr + "\n"}
-	runSteps(t, d, append([]step{lab}, readSteps(t, "docs/tutorial/run-an-evaluation.md")...), 10*time.Minute, []string{"REGISTRY="})
-	sandboxes, err := d.Client().CountSandboxes(t.Context(), client.ListSandboxesOptions{})
-	if _, gone := d.Client().GetProject(t.Context(), "evals"); sandboxes > 0 || err != nil || !client.IsNotFound(gone) {
-		t.Errorf("after the clean-up: %d sandboxes (%v), and the project: %v", sandboxes, err, gone)
-	}
 }
 
 // TestVMTutorial runs the shell blocks of the VM tutorial. It builds a Debian image and boots it three times.
