@@ -22,7 +22,7 @@ func (m *manual) createToken(server host, b *block) {
 }
 
 func (m *manual) envFiles(t *testing.T) {
-	const page = "install-from-env-file"
+	const page = "join"
 	hosts := manualHosts(t, "control", "compute")
 	server, node := hosts[0], hosts[1]
 	server.ok(installBinary)
@@ -43,8 +43,8 @@ func (m *manual) envFiles(t *testing.T) {
 		m.find(t, "troubleshoot", "cloister "+command).rest(server)
 	}
 	server.ok("id=$(cloister sandbox create); cloister sandbox snapshot $id --name before-upgrade; cloister sandbox kill $id")
-	for _, command := range []string{"status", "sandbox restart --outdated", "sandbox create"} {
-		m.find(t, "update-gvisor", "cloister "+command).rest(server)
+	for _, command := range []string{"sandbox restart --outdated", "sandbox create"} {
+		m.find(t, "upgrade", "cloister "+command).rest(server)
 	}
 	m.monitor(t, server, node)
 	m.firewall(t, node) // last, because smoke reports its problem until the node's next check

@@ -234,6 +234,8 @@ func (m *manual) oneHost(t *testing.T) {
 	m.find(t, "http-proxy", "update-ca-certificates").then("test -e /etc/ssl/certs/company.pem").rest(h)
 	m.find(t, "upgrade", "install -m 755").rest(h, "stopped cloister.service", "Cloister is ready")
 	m.find(t, "upgrade", "cloister status").rest(h)
+	m.find(t, "reload", "cloister reload").rest(h, "reloaded")
+	m.find(t, "upgrade", "update-agent").rest(h)
 	m.find(t, "upgrade", "template_outdated").rest(h)
 	m.find(t, "upgrade", "upgrade --finish").rest(h, "finished")
 	m.backUpAndRestore(t, h, id)
@@ -294,10 +296,9 @@ func (m *manual) inventory(t *testing.T) {
 	for _, h := range hosts[:3] {
 		h.ok("sed -i /BASE_SOURCES/d /etc/default/cloister")
 	}
-	created := m.find(t, "install-offline", "bundle create").rest(laptop, "signed by ")
+	created := m.find(t, "install-over-ssh", "bundle create").rest(laptop, "signed by ")
 	m.values["KEY"] = regexp.MustCompile(`signed by +(\S+)`).FindStringSubmatch(created)[1]
-	m.find(t, "install-offline", "bundle verify").rest(laptop)
-	m.find(t, "install-offline", "--offline").rest(laptop, "The cluster is ready")
+	m.find(t, "install-over-ssh", "--offline").rest(laptop, "The cluster is ready")
 	hosts[1].ok("dpkg --status bundled-tool")
 }
 
@@ -310,7 +311,8 @@ func (m *manual) oneByOne(t *testing.T) {
 	m.values["TOKEN"], m.values["NODE"] = tokenFlag.FindStringSubmatch(created)[1], "second"
 	m.find(t, "join", "--token TOKEN").rest(second, "second is ready")
 	m.find(t, "join", "node ls").rest(first, "second ready")
-	m.find(t, "join", "logs --node").rest(first, "link up")
+	first.ok("cloister logs --node second", "link up")
+	second.unit("active enabled")
 	m.placement(t, first)
 
 	second.ok("cloister down")
@@ -322,9 +324,6 @@ func (m *manual) oneByOne(t *testing.T) {
 	first.await("cloister node ls", `second\s+ready`)
 	m.find(t, "upgrade", "--dry-run").rest(first, "upgrade to "+version)
 	m.find(t, "upgrade", "--yes").rest(first, "second healthy with "+version)
-	m.find(t, "upgrade", "node drain").rest(first)
-	m.find(t, "upgrade", "systemctl restart").rest(second)
-	m.find(t, "upgrade", "node uncordon").rest(first)
 	first.await("cloister node ls", `second\s+ready`)
 	m.find(t, "drain-a-node", "node drain").rest(first)
 	m.find(t, "drain-a-node", "node ls").rest(first, "second drained")

@@ -81,7 +81,7 @@ func (m *manual) login(t *testing.T, server, client host) {
 
 // publicCertificate obtains a certificate from a CA on a second host, through Cloister's own DNS server.
 func (m *manual) publicCertificate(t *testing.T) {
-	const page = "public-certificate"
+	const page = "tls-and-dns"
 	hosts := manualHosts(t, "server", "ca")
 	server, ca := hosts[0], hosts[1]
 	pebble, caFile := acmetest.Pebble(t, "192.0.2.2:443", "192.0.2.1:53", 24*time.Hour)
@@ -95,11 +95,11 @@ func (m *manual) publicCertificate(t *testing.T) {
 
 	server.ok(installBinary + "; cloister up --detach")
 	server.resolve("192.0.2.1", apiName)
-	server.Write("/etc/cloister.yaml", m.find(t, page, "acme: true").text+m.find(t, page, "dns-addr").text+
-		"acme-directory: https://192.0.2.2/dir\nacme-ca-file: /etc/pebble/cert.pem\n")
-	m.find(t, page, "cloister resume").rest(server)
+	server.Write("/etc/cloister.yaml", m.find(t, page, "# /etc/cloister.yaml").text+m.find(t, page, "acme: true").text+
+		"dns-addr: 192.0.2.1:53\nacme-directory: https://192.0.2.2/dir\nacme-ca-file: /etc/pebble/cert.pem\n")
+	server.ok("cloister down; cloister resume")
 	server.await("cloister logs", "public certificate loaded")
 	// Pebble generates its CA at each start, so the host trusts the issuer that the server sends.
 	server.ok("openssl s_client -showcerts -connect "+apiName+":443 </dev/null 2>/dev/null | awk '/BEGIN CERT/ { n++ } n == 2' | openssl x509 -subject | tee -a "+systemTrust, "Pebble")
-	m.find(t, page, "curl").rest(server, "acme", "*.sandbox.example.org", "ok")
+	m.find(t, page, "cert ls").rest(server, "acme", "*.sandbox.example.org", "ok")
 }
