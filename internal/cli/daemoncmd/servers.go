@@ -126,7 +126,7 @@ func (dc commands) serverStepDown() *cobra.Command {
 		Short: "Make another server the leader",
 		Long: "Make another server the leader, and wait until it serves.\n\n" +
 			"The leader holds new requests and finishes the running ones, so that none fails. Streams, and\n" +
-			"requests that run for more than 10 seconds, are interrupted. A leader that is stopped does this\n" +
+			"requests that run for more than 30 seconds, are interrupted. A leader that is stopped does this\n" +
 			"automatically.",
 		Example: "  cloister server step-down\n  cloister server step-down --to host2",
 		Args:    command.Exactly(0, "no arguments"),
