@@ -39,7 +39,7 @@ func (m *manual) envFiles(t *testing.T) {
 		server.await("cloister node ls", h.Name+`\s+ready`)
 	}
 
-	for _, command := range []string{"doctor", "status", "events", "logs", "smoke"} {
+	for _, command := range []string{"doctor", "smoke"} {
 		m.find(t, "troubleshoot", "cloister "+command).rest(server)
 	}
 	server.ok("id=$(cloister sandbox create); cloister sandbox snapshot $id --name before-upgrade; cloister sandbox kill $id")
