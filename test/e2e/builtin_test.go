@@ -42,7 +42,7 @@ func TestBuiltinTemplates(t *testing.T) {
 		runNode(t, here, d.Env(), filepath.Join("builtin", "trust.test.mjs"))
 	})
 	t.Run("tutorial", func(t *testing.T) {
-		runPage(t, d, "docs/tutorial/first-chart.md", 30*time.Minute, "make up", "sudo install ", "npm install ")
+		runPage(t, d, "docs/tutorial/first-chart.md", 30*time.Minute, "npm install ")
 	})
 	for _, c := range [][]string{{"mcp", "mcp-gateway"}, {"desktop", "desktop"}, {"interpreter", "code-interpreter-v1", "--with", "r,java"}} {
 		t.Run(c[0], func(t *testing.T) {

@@ -318,7 +318,7 @@ func (m *manual) oneByOne(t *testing.T) {
 	second.ok("cloister down")
 	m.installUnit(t, second)
 	first.ok("ip addr add 192.0.2.9/24 dev eth0")
-	m.find(t, "change-the-server-address", "join 192.0.2.9").rest(second, "192.0.2.9:3003")
+	m.find(t, "join", "join 192.0.2.9").rest(second, "192.0.2.9:3003")
 	next, version := harness.Variant(t, first.ok("dirname $(readlink /home/ada/bin/cloister)"), "c")
 	first.ok("ln -sf " + next + " /home/ada/bin/cloister")
 	first.await("cloister node ls", `second\s+ready`)
