@@ -101,6 +101,7 @@ func (s *Server) postInit(w http.ResponseWriter, r *http.Request) {
 func (s *Server) resetHistory() {
 	s.ring.clear()
 	s.procs.clearEnded()
+	s.procs.commands.reset()
 }
 
 // validate rejects values that cannot be stored in an environment or a configuration file.

@@ -36,6 +36,7 @@ type proc struct {
 	tag    *string
 	config *process.ProcessConfig
 	hub    *hub
+	logged *loggedCommand
 
 	stdin   *input   // nil if standard input is /dev/null
 	tty     *os.File // nil unless the process has a terminal

@@ -28,8 +28,9 @@ const (
 
 // processes tracks the running and the recently exited processes.
 type processes struct {
-	reaper *reaper
-	log    *slog.Logger
+	reaper   *reaper
+	log      *slog.Logger
+	commands commandLog
 
 	mu    sync.Mutex
 	live  map[*proc]struct{}
@@ -48,7 +49,8 @@ func (t *processes) start(ctx context.Context, c *command) (*subscriber, error) 
 	}
 	p.hub = &hub{pid: p.pid}
 	sub := p.hub.subscribe(0, attemptOf(ctx) != nil)
-	if deadline, ok := ctx.Deadline(); ok {
+	deadline, limited := ctx.Deadline()
+	if p.logged = t.commands.begin(c.config, deadline); limited {
 		p.timeout = time.AfterFunc(time.Until(deadline), func() { p.expire(t.reaper) })
 	}
 	t.mu.Lock()
@@ -63,6 +65,7 @@ func (t *processes) start(ctx context.Context, c *command) (*subscriber, error) 
 // finished moves a process from live to ended.
 func (t *processes) finished(p *proc) {
 	p.endedAt = time.Now()
+	t.commands.end(p)
 	t.mu.Lock()
 	delete(t.live, p)
 	t.prune(p.endedAt)

@@ -214,6 +214,7 @@ func (s *Server) routes() http.Handler {
 	mux.HandleFunc("GET /metrics", s.getMetrics)
 	mux.HandleFunc("GET /addresses", getAddresses)
 	mux.HandleFunc("GET /logs", s.getLogs)
+	mux.HandleFunc("GET /commands", s.getCommands)
 	mux.HandleFunc("GET /loopback", s.getLoopback)
 	mux.HandleFunc("/", func(w http.ResponseWriter, r *http.Request) {
 		writeError(w, httpErrorf(http.StatusNotFound, "no such route: %s %s", r.Method, r.URL.Path))
