@@ -12,6 +12,8 @@ const (
 	KeyCreateWait = LabelPrefix + "create-wait"
 	// MaxCreateWait limits that time.
 	MaxCreateWait = time.Hour
+	// KeyCommandText is the metadata key that the server sets on the sandboxes of a project with SandboxDefaults.CommandText.
+	KeyCommandText = LabelPrefix + "command-text"
 )
 
 // The values of SandboxDefaults.BuildEnv.
@@ -39,6 +41,8 @@ type SandboxDefaults struct {
 	ImageUser bool `json:"image_user,omitempty"`
 	// ImageMode applies to new builds, and to creates from image names.
 	ImageMode ImageMode `json:"image_mode,omitempty"`
+	// CommandText stores the text of commands in the records of sandboxes.
+	CommandText bool `json:"command_text,omitempty"`
 	// Services is valid for ParseServices. Like Retention, it also applies to existing objects.
 	Services  string    `json:"services,omitempty"`
 	Retention Retention `json:"retention,omitzero"`

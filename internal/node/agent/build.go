@@ -146,7 +146,7 @@ func (s *buildSandbox) SaveLayer(ctx context.Context, dir string) (archive strin
 		return "", err
 	}
 	defer func() { _ = diskclaim.From(ctx).Reserve(0) }() // the next write notices a shortage
-	_, err = s.a.guests.save(ctx, s.in.id, engine.SaveSpec{Dir: dir, Kind: engine.SaveLayer})
+	_, err = s.a.guests.save(ctx, s.in, engine.SaveSpec{Dir: dir, Kind: engine.SaveLayer})
 	return filepath.Join(dir, engine.LayerFile), err
 }
 

@@ -37,7 +37,7 @@ func (sv *saver) saveCheckpoint(ctx context.Context, in *instance, id string, sp
 		defer sv.guests.protectOpenFiles(ctx, in, id)()
 	}
 	spec.Dir, spec.Incremental = st.Dir(), sv.guests.incremental.Load()
-	saved, err := sv.guests.save(ctx, in.id, spec)
+	saved, err := sv.guests.save(ctx, in, spec)
 	sv.guests.stayFrozen(ctx, in)
 	if err != nil {
 		if cause := context.Cause(ctx); cause != nil {

@@ -39,8 +39,8 @@ func (gs *guests) guestNumber(group uint64) uint64 {
 // recordFinalCPU records the CPU time of a guest that is about to stop. If the guest is already gone, its last sample is used.
 func (gs *guests) recordFinalCPU(ctx context.Context, in *instance) {
 	r := in.record()
-	if st, err := gs.engine.Stats(ctx, in.id); err == nil {
-		gs.recordCPU(&r, &st, true)
+	if last, err := gs.measure(ctx, in, final); err == nil {
+		gs.recordCPU(&r, &last.Stats, true)
 	}
 }
 

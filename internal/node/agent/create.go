@@ -261,6 +261,7 @@ func (cr *creator) started(ctx context.Context, in *instance, o *createSpec, how
 	r := in.record()
 	r.StartedAt, r.EndAt = now(), time.Time{}
 	in.restartPoints(r.StartedAt)
+	in.startMeter(time.Since(o.arrivedAt))
 	created := journal.Change{Type: "created", Time: r.StartedAt, Sandbox: r.Sandbox}
 	if o.timeout > 0 {
 		r.EndAt = r.StartedAt.Add(o.timeout)

@@ -155,7 +155,7 @@ func (in *instance) track(c net.Conn, local bool, cpu engine.CPUScheduler) (net.
 	if in.conns == nil {
 		in.conns = map[trackedConn]struct{}{}
 	}
-	in.usedAt = now()
+	in.usedAt, in.meter.untouched = now(), false
 	if tcp, ok := c.(*net.TCPConn); ok {
 		t := &Conn{TCPConn: tcp, in: in, cpu: cpu, local: local}
 		in.conns[t] = struct{}{}

@@ -371,11 +371,10 @@ func guestText(body []byte) string {
 	return fmt.Sprintf("%.200q", e.Message)
 }
 
-// guestLogs reads the guest agent's log.
-func (gs *guests) guestLogs(ctx context.Context, in *instance, since time.Time) ([]wire.LogEntry, error) {
+// guestGet returns the body of the guest agent's response to a GET.
+func (gs *guests) guestGet(ctx context.Context, in *instance, path string, limit int64) (body []byte, err error) {
 	token := ""
 	if r := in.record(); r.Secure {
-		var err error
 		if token, err = gs.token(&r); err != nil {
 			return nil, err
 		}
@@ -385,22 +384,28 @@ func (gs *guests) guestLogs(ctx context.Context, in *instance, since time.Time) 
 		return nil, err
 	}
 	defer g.close()
-	path := "/logs"
-	if !since.IsZero() {
-		path += "?since=" + url.QueryEscape(since.UTC().Format(time.RFC3339Nano))
-	}
 	req, err := guestRequest(ctx, http.MethodGet, path, token, nil)
 	if err != nil {
 		return nil, err
 	}
-	ans, err := g.do(req, maxGuestLogs)
+	ans, err := g.do(req, limit)
+	if err == nil && ans.status != http.StatusOK {
+		err = fmt.Errorf("GET %s: status %d: %s", req.URL.Path, ans.status, guestText(ans.body))
+	}
+	return ans.body, err
+}
+
+// guestLogs reads the guest agent's log.
+func (gs *guests) guestLogs(ctx context.Context, in *instance, since time.Time) ([]wire.LogEntry, error) {
+	path := "/logs"
+	if !since.IsZero() {
+		path += "?since=" + url.QueryEscape(since.UTC().Format(time.RFC3339Nano))
+	}
+	body, err := gs.guestGet(ctx, in, path, maxGuestLogs)
 	if err != nil {
 		return nil, err
 	}
-	if ans.status != http.StatusOK {
-		return nil, fmt.Errorf("GET /logs: status %d: %s", ans.status, guestText(ans.body))
-	}
-	return parseGuestLogs(ans.body)
+	return parseGuestLogs(body)
 }
 
 // token returns the token that the guest agent of a secure sandbox requires.

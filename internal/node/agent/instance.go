@@ -49,13 +49,14 @@ type instance struct {
 	guest      *guestConn        // an idle connection for the create that takes a warm sandbox
 	sentInit   initBody          // the settings that a warm sandbox has received in advance
 	samples    samples
+	meter      meter
 	retryAt    time.Time // earliest time of the next cleanup attempt
 	tries      int
 	points     pointSchedule
 }
 
 func newInstance(r *journal.Record) *instance {
-	return &instance{id: r.ID, op: make(chan struct{}, 1), rec: *r, connClosed: make(chan struct{}, 1), usedAt: now()}
+	return &instance{id: r.ID, op: make(chan struct{}, 1), rec: *r, connClosed: make(chan struct{}, 1), usedAt: now(), meter: meter{Measured: r.Measured}}
 }
 
 // saveTimeout returns the timeout of an operation that saves or restores the sandbox. It is at least base.

@@ -58,7 +58,7 @@ func (mv *mover) sendGuest(w http.ResponseWriter, r *http.Request, generation in
 	defer done()
 	var saved engine.Saved
 	err = transfer.SendGuest(w, r, in.record().Resources, func(stream io.Writer) (err error) {
-		saved, err = mv.guests.save(ctx, in.id, engine.SaveSpec{Kind: engine.SaveMemory, Stream: stream, Omit: r.URL.Query()["has"], Hold: true})
+		saved, err = mv.guests.save(ctx, in, engine.SaveSpec{Kind: engine.SaveMemory, Stream: stream, Omit: r.URL.Query()["has"], Hold: true})
 		return err
 	})
 	mv.metrics.saved("send", err, startedAt)

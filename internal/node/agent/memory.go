@@ -27,6 +27,7 @@ func (gs *guests) watchMemory(ctx context.Context, in *instance, incarnation int
 			gs.hooks.keepFiles(ctx, in, k)
 			continue
 		}
+		in.addKill(k)
 		if time.Since(last) < oomEventInterval {
 			suppressed++
 			continue

@@ -94,6 +94,9 @@ func (sv *saver) pause(ctx context.Context, in *instance, kind types.CheckpointK
 	if err != nil {
 		return fmt.Errorf("sandbox %s was not paused: %w", in.id, err)
 	}
+	if kind == types.CheckpointFiles || !cause.Temporary() { // otherwise the guest continues soon, and maintenance is short of time
+		sv.guests.collectCommands(ctx, in, engine.GuestRunning)
+	}
 	if err := sv.putPausing(ctx, in, cause, reason); err != nil {
 		return err
 	}

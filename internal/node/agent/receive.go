@@ -252,8 +252,10 @@ func (mv *mover) dropCopy(ctx context.Context, in *instance) error {
 	}
 	r := in.record()
 	r.NodeID = mv.node
-	err := mv.journal.Release(ctx, in.id, journal.Change{Type: "forgotten", Time: now(), Sandbox: r.Sandbox})
-	if err != nil && !errors.Is(err, errdefs.ErrNotFound) {
+	last := []journal.Change{{Type: "forgotten", Time: now(), Sandbox: r.Sandbox}}
+	undo := in.handOver(&r, last)
+	if err := mv.journal.Release(ctx, in.id, last[0]); err != nil && !errors.Is(err, errdefs.ErrNotFound) {
+		undo()
 		return err
 	}
 	mv.dropFetched(ctx, &r)

@@ -107,8 +107,10 @@ func (rg *registry) drop(in *instance) {
 func (rg *registry) put(ctx context.Context, in *instance, r journal.Record, changes ...journal.Change) error {
 	old := in.record()
 	rg.clock.stamp(&old, &r)
+	undo := in.handOver(&r, changes)
 	r, err := rg.journal.Put(ctx, r, changes...)
 	if err != nil {
+		undo()
 		return err
 	}
 	in.set(&r)

@@ -3,6 +3,7 @@ package agent
 import (
 	"cmp"
 	"context"
+	"encoding/json"
 	"errors"
 	"log/slog"
 	"slices"
@@ -274,8 +275,8 @@ func (a *reporter) fullReport(ctx context.Context) ([]*nodev1.Change, error) {
 	}
 	slices.SortStableFunc(all, func(x, y journal.Change) int { return cmp.Compare(x.Sequence, y.Sequence) })
 	for i := 1; i < len(all); i++ {
-		if all[i-1].Sequence == all[i].Sequence { // the one from the record stays, and lacks the message
-			all[i-1].Message = all[i].Message
+		if all[i-1].Sequence == all[i].Sequence { // the one from the record stays, and lacks these
+			all[i-1].Message, all[i-1].Activity = all[i].Message, all[i].Activity
 		}
 	}
 	all = slices.CompactFunc(all, func(x, y journal.Change) bool { return x.Sequence == y.Sequence })
@@ -287,5 +288,9 @@ func (a *reporter) fullReport(ctx context.Context) ([]*nodev1.Change, error) {
 }
 
 func toWireChange(c *journal.Change) *nodev1.Change {
-	return &nodev1.Change{Sequence: c.Sequence, Time: wire.TimeToWire(c.Time), Type: c.Type, Message: c.Message, Sandbox: wire.SandboxToWire(&c.Sandbox)}
+	out := &nodev1.Change{Sequence: c.Sequence, Time: wire.TimeToWire(c.Time), Type: c.Type, Message: c.Message, Sandbox: wire.SandboxToWire(&c.Sandbox)}
+	if c.Activity != nil {
+		out.Activity, _ = json.Marshal(c.Activity) // the journal has encoded it before
+	}
+	return out
 }

@@ -71,7 +71,8 @@ func (gs *guests) saveRemains(ctx context.Context, from engine.Salvager, r *jour
 	}
 	saved, err := from.Salvage(ctx, r.ID, st.Dir())
 	if errors.Is(err, errdefs.ErrConflict) { // it still runs, but has lost its network or its time to be paused
-		saved, err = gs.save(ctx, r.ID, engine.SaveSpec{Dir: st.Dir(), Kind: engine.SaveFiles, Hold: true})
+		defer gs.cpu.Prioritize(r.ID, engine.GuestRunning)()
+		saved, err = gs.engine.Save(ctx, r.ID, engine.SaveSpec{Dir: st.Dir(), Kind: engine.SaveFiles, Hold: true})
 	}
 	if err != nil {
 		return none, errors.Join(err, st.Discard())

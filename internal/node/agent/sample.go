@@ -2,7 +2,6 @@ package agent
 
 import (
 	"context"
-	"fmt"
 	"log/slog"
 	"time"
 
@@ -79,6 +78,7 @@ func (a *Agent) sample(ctx context.Context) error {
 	for {
 		select {
 		case <-ctx.Done():
+			a.saveMeters(context.WithoutCancel(ctx))
 			return nil
 		case <-t.C:
 		}
@@ -89,6 +89,7 @@ func (a *Agent) sample(ctx context.Context) error {
 			if err := a.sampleOne(ctx, in); err != nil && ctx.Err() == nil {
 				a.log.DebugContext(ctx, "sandbox not sampled", slog.String("sandbox_id", string(in.id)), slog.Any("err", err))
 			}
+			a.saveMeter(ctx, in, saveMeterEvery)
 		}
 		a.metrics.sampled.SetToCurrentTime()
 	}
@@ -97,16 +98,15 @@ func (a *Agent) sample(ctx context.Context) error {
 func (a *Agent) sampleOne(ctx context.Context, in *instance) error {
 	ctx, cancel := context.WithTimeout(ctx, statsTimeout)
 	defer cancel()
-	st, err := a.guests.engine.Stats(ctx, in.id)
+	r, err := a.guests.measure(ctx, in, periodic)
 	if err != nil {
-		return fmt.Errorf("read resource usage of sandbox %s: %w", in.id, err)
+		return err
 	}
-	waited := a.guests.cpu.Waited(in.id)
 	in.mu.Lock()
 	defer in.mu.Unlock()
 	if in.rec.State == types.StateRunning {
-		a.guests.recordCPU(&in.rec, &st, false)
-		in.samples.add(&st, waited, in.rec.StartedAt, in.rec.Resources, a.cfg.Samples)
+		a.guests.recordCPU(&in.rec, &r.Stats, false)
+		in.samples.add(&r.Stats, r.waited, in.rec.StartedAt, in.rec.Resources, a.cfg.Samples)
 	}
 	return nil
 }

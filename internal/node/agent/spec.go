@@ -59,6 +59,7 @@ type createSpec struct {
 	volumes       []types.VolumeMount
 	address       string // overlay address; filled in by create
 	engine        types.Engine
+	arrivedAt     time.Time // when the server received the request
 }
 
 func fromWireCreate(r *agentv1.CreateRequest) (*createSpec, error) {
@@ -70,6 +71,7 @@ func fromWireCreate(r *agentv1.CreateRequest) (*createSpec, error) {
 		sources:    sourcesOf(r),
 		autoResume: r.GetAutoResume(), idleTimeout: r.GetIdleTimeout(), ports: wire.PortsFromWire(r.GetPorts()), ownToken: r.GetOwnToken(),
 		project: types.ParseProject(r.GetProject()), volumes: wire.MountsFromWire(r.GetVolumes()), engine: types.Engine(r.GetEngine()),
+		arrivedAt: time.Now().Add(-r.GetWaited().AsDuration()),
 	}
 	template := o.guest
 	o.guest.Env = mergeEnv(o.guest.Env, r.GetEnv())

@@ -38,8 +38,9 @@ type guests struct {
 	egressCA    atomic.Value           // the certificate as a PEM string, once it is known
 	sentryPool  warmpool.SentryPool
 	used        *cputime.Meter
-	// sentries may be nil.
-	sentries sentries
+	// sentries and egressFilter may be nil.
+	sentries     sentries
+	egressFilter egressFilter
 }
 
 // guestHooks are the callbacks for events that originate in a guest.
@@ -309,6 +310,7 @@ func (gs *guests) stop(ctx context.Context, in *instance, e journal.Ending) erro
 		e = r.Ending // decided earlier; only a kill overrides a loss
 	} else {
 		r.Ending = e
+		gs.collectCommands(ctx, in, engine.GuestStopped) // it is about to be killed, so its debt does not matter
 		if err := gs.putStopping(ctx, in, r); err != nil {
 			return err
 		}
@@ -370,9 +372,12 @@ func (gs *guests) free(ctx context.Context, in *instance) error {
 }
 
 // save saves a guest, ahead of busy guests.
-func (gs *guests) save(ctx context.Context, id types.SandboxID, spec engine.SaveSpec) (engine.Saved, error) {
-	defer gs.cpu.Prioritize(id, engine.GuestRunning)()
-	return gs.engine.Save(ctx, id, spec)
+func (gs *guests) save(ctx context.Context, in *instance, spec engine.SaveSpec) (engine.Saved, error) {
+	defer gs.cpu.Prioritize(in.id, engine.GuestRunning)()
+	_, _ = gs.measure(ctx, in, final) // Save reports a missing guest
+	saved, err := gs.engine.Save(ctx, in.id, spec)
+	gs.skipPeak(in)
+	return saved, err
 }
 
 // halt stops the guest and releases the network.

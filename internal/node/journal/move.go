@@ -68,7 +68,7 @@ func (j *Journal) Release(ctx context.Context, id types.SandboxID, c Change) err
 			return fmt.Errorf("release sandbox %s: %w", id, err)
 		}
 		t.totals.count(&old, -1)
-		_, err = t.append(ctx, c)
+		_, err = t.append(ctx, c.after(old.Last))
 		return err
 	})
 }

@@ -4,6 +4,7 @@ import (
 	"net/netip"
 	"time"
 
+	"github.com/cloister-dev/cloister/internal/core/activity"
 	"github.com/cloister-dev/cloister/internal/core/types"
 )
 
@@ -68,6 +69,8 @@ type Record struct {
 	Ending Ending `json:"ending,omitzero"`
 	// Lines are the latest lifecycle events, oldest first, at most 32.
 	Lines []Line `json:"lines,omitempty"`
+	// Measured is the activity that no change has yet.
+	Measured Measured `json:"measured,omitzero"`
 	// Last identifies the sandbox's latest change. The journal sets it.
 	Last Mark `json:"last,omitzero"`
 }
@@ -163,6 +166,8 @@ type Change struct {
 	Message string `json:"message,omitempty"`
 	// Sandbox is the sandbox as it was after the change.
 	Sandbox types.Sandbox `json:"sandbox"`
+	// Activity covers the time since the sandbox's previous change. The journal sets its Previous.
+	Activity *activity.Activity `json:"activity,omitempty"`
 }
 
 // Image is a root file system that the node has.

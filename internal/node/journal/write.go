@@ -256,7 +256,7 @@ func (j *Journal) put(ctx context.Context, r Record, durable bool, changes []Cha
 		}
 		r.Last, r.WasPaused = old.Last, r.State == types.StateStopping && old.Inactive()
 		for _, c := range changes {
-			if r.Last, err = t.append(ctx, c); err != nil {
+			if r.Last, err = t.append(ctx, c.after(r.Last)); err != nil {
 				return err
 			}
 		}

@@ -6456,7 +6456,9 @@ type CreateRequest struct {
 	// See Load.admitted.
 	Reservation uint64 `protobuf:"fixed64,40,opt,name=reservation,proto3" json:"reservation,omitempty"`
 	// Accept a checkpoint from the bucket only if it is encrypted with its key. Any node can write an unencrypted one.
-	Sealed        bool `protobuf:"varint,70,opt,name=sealed,proto3" json:"sealed,omitempty"`
+	Sealed bool `protobuf:"varint,70,opt,name=sealed,proto3" json:"sealed,omitempty"`
+	// How long ago the server received the request.
+	Waited        *durationpb.Duration `protobuf:"bytes,71,opt,name=waited,proto3" json:"waited,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -6685,6 +6687,13 @@ func (x *CreateRequest) GetSealed() bool {
 		return x.Sealed
 	}
 	return false
+}
+
+func (x *CreateRequest) GetWaited() *durationpb.Duration {
+	if x != nil {
+		return x.Waited
+	}
+	return nil
 }
 
 type CreateResponse struct {
@@ -10278,7 +10287,7 @@ const file_agent_v1_agent_proto_rawDesc = "" +
 	"\x05Ports\x12\x16\n" +
 	"\x06closed\x18\x01 \x01(\bR\x06closed\x12\x12\n" +
 	"\x04host\x18\x02 \x01(\tR\x04host\x12\x14\n" +
-	"\x05https\x18\x03 \x01(\tR\x05https\"\x8c\n" +
+	"\x05https\x18\x03 \x01(\tR\x05https\"\xbf\n" +
 	"\n" +
 	"\rCreateRequest\x12\x1f\n" +
 	"\vtemplate_id\x18\x01 \x01(\tR\n" +
@@ -10313,7 +10322,8 @@ const file_agent_v1_agent_proto_rawDesc = "" +
 	"\x06engine\x18\x19 \x01(\tR\x06engine\x12-\n" +
 	"\x06egress\x18\x1a \x01(\v2\x15.agent.v1.EgressRulesR\x06egress\x12 \n" +
 	"\vreservation\x18( \x01(\x06R\vreservation\x12\x16\n" +
-	"\x06sealed\x18F \x01(\bR\x06sealed\x1a;\n" +
+	"\x06sealed\x18F \x01(\bR\x06sealed\x121\n" +
+	"\x06waited\x18G \x01(\v2\x19.google.protobuf.DurationR\x06waited\x1a;\n" +
 	"\rMetadataEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a6\n" +
@@ -10966,163 +10976,164 @@ var file_agent_v1_agent_proto_depIdxs = []int32{
 	152, // 110: agent.v1.CreateRequest.keys:type_name -> agent.v1.CreateRequest.KeysEntry
 	31,  // 111: agent.v1.CreateRequest.volumes:type_name -> agent.v1.VolumeMount
 	92,  // 112: agent.v1.CreateRequest.egress:type_name -> agent.v1.EgressRules
-	89,  // 113: agent.v1.CreateResponse.sandbox:type_name -> agent.v1.Sandbox
-	139, // 114: agent.v1.CreateResponse.load:type_name -> agent.v1.Load
-	89,  // 115: agent.v1.GetResponse.sandbox:type_name -> agent.v1.Sandbox
-	139, // 116: agent.v1.KillResponse.load:type_name -> agent.v1.Load
-	160, // 117: agent.v1.SetTimeoutRequest.timeout:type_name -> google.protobuf.Duration
-	89,  // 118: agent.v1.SetTimeoutResponse.sandbox:type_name -> agent.v1.Sandbox
-	153, // 119: agent.v1.SetMetadataRequest.metadata:type_name -> agent.v1.SetMetadataRequest.MetadataEntry
-	89,  // 120: agent.v1.SetMetadataResponse.sandbox:type_name -> agent.v1.Sandbox
-	92,  // 121: agent.v1.SetEgressRequest.egress:type_name -> agent.v1.EgressRules
-	89,  // 122: agent.v1.SetEgressResponse.sandbox:type_name -> agent.v1.Sandbox
-	159, // 123: agent.v1.EgressLogRequest.after:type_name -> google.protobuf.Timestamp
-	159, // 124: agent.v1.EgressEntry.time:type_name -> google.protobuf.Timestamp
-	111, // 125: agent.v1.EgressLogResponse.entries:type_name -> agent.v1.EgressEntry
-	159, // 126: agent.v1.MetricsRequest.start:type_name -> google.protobuf.Timestamp
-	159, // 127: agent.v1.MetricsRequest.end:type_name -> google.protobuf.Timestamp
-	159, // 128: agent.v1.MetricSample.time:type_name -> google.protobuf.Timestamp
-	114, // 129: agent.v1.MetricsResponse.samples:type_name -> agent.v1.MetricSample
-	159, // 130: agent.v1.LogsRequest.start:type_name -> google.protobuf.Timestamp
-	159, // 131: agent.v1.LogEntry.time:type_name -> google.protobuf.Timestamp
-	154, // 132: agent.v1.LogEntry.fields:type_name -> agent.v1.LogEntry.FieldsEntry
-	117, // 133: agent.v1.LogsResponse.entries:type_name -> agent.v1.LogEntry
-	60,  // 134: agent.v1.BuildRequest.base_guest:type_name -> agent.v1.GuestSettings
-	120, // 135: agent.v1.BuildRequest.steps:type_name -> agent.v1.BuildStep
-	88,  // 136: agent.v1.BuildRequest.resources:type_name -> agent.v1.Resources
-	80,  // 137: agent.v1.BuildRequest.base_config:type_name -> agent.v1.ImageConfig
-	155, // 138: agent.v1.BuildRequest.run_env:type_name -> agent.v1.BuildRequest.RunEnvEntry
-	60,  // 139: agent.v1.BuildRequest.start_guest:type_name -> agent.v1.GuestSettings
-	92,  // 140: agent.v1.BuildRequest.egress:type_name -> agent.v1.EgressRules
-	156, // 141: agent.v1.BuildRequest.secrets:type_name -> agent.v1.BuildRequest.SecretsEntry
-	157, // 142: agent.v1.BuildRequest.manifests:type_name -> agent.v1.BuildRequest.ManifestsEntry
-	160, // 143: agent.v1.GetBuildRequest.wait:type_name -> google.protobuf.Duration
-	3,   // 144: agent.v1.GetBuildResponse.state:type_name -> agent.v1.BuildState
-	117, // 145: agent.v1.GetBuildResponse.entries:type_name -> agent.v1.LogEntry
-	60,  // 146: agent.v1.GetBuildResponse.guest:type_name -> agent.v1.GuestSettings
-	59,  // 147: agent.v1.GetBuildResponse.checkpoint:type_name -> agent.v1.Checkpoint
-	88,  // 148: agent.v1.GetBuildResponse.resources:type_name -> agent.v1.Resources
-	80,  // 149: agent.v1.GetBuildResponse.config:type_name -> agent.v1.ImageConfig
-	84,  // 150: agent.v1.GetBuildResponse.layers:type_name -> agent.v1.ImageLayer
-	160, // 151: agent.v1.GetBuildResponse.retry_after:type_name -> google.protobuf.Duration
-	128, // 152: agent.v1.ListTemplateImagesResponse.images:type_name -> agent.v1.TemplateImage
-	36,  // 153: agent.v1.EvictImageRequest.peers:type_name -> agent.v1.Peer
-	158, // 154: agent.v1.ListImageCopiesResponse.copies:type_name -> agent.v1.ListImageCopiesResponse.CopiesEntry
-	88,  // 155: agent.v1.Load.capacity:type_name -> agent.v1.Resources
-	88,  // 156: agent.v1.Load.allocated:type_name -> agent.v1.Resources
-	140, // 157: agent.v1.Load.problems:type_name -> agent.v1.HostProblem
-	0,   // 158: agent.v1.Load.evacuation:type_name -> agent.v1.Evacuation
-	94,  // 159: agent.v1.AgentService.Create:input_type -> agent.v1.CreateRequest
-	98,  // 160: agent.v1.AgentService.CancelCreate:input_type -> agent.v1.CancelCreateRequest
-	96,  // 161: agent.v1.AgentService.Get:input_type -> agent.v1.GetRequest
-	100, // 162: agent.v1.AgentService.Kill:input_type -> agent.v1.KillRequest
-	102, // 163: agent.v1.AgentService.SetTimeout:input_type -> agent.v1.SetTimeoutRequest
-	104, // 164: agent.v1.AgentService.SetMetadata:input_type -> agent.v1.SetMetadataRequest
-	106, // 165: agent.v1.AgentService.SetEgress:input_type -> agent.v1.SetEgressRequest
-	110, // 166: agent.v1.AgentService.EgressLog:input_type -> agent.v1.EgressLogRequest
-	108, // 167: agent.v1.AgentService.SetEgressCredentials:input_type -> agent.v1.SetEgressCredentialsRequest
-	113, // 168: agent.v1.AgentService.Metrics:input_type -> agent.v1.MetricsRequest
-	116, // 169: agent.v1.AgentService.Logs:input_type -> agent.v1.LogsRequest
-	119, // 170: agent.v1.AgentService.Build:input_type -> agent.v1.BuildRequest
-	122, // 171: agent.v1.AgentService.GetBuild:input_type -> agent.v1.GetBuildRequest
-	74,  // 172: agent.v1.AgentService.CancelBuild:input_type -> agent.v1.CancelBuildRequest
-	76,  // 173: agent.v1.AgentService.PutFile:input_type -> agent.v1.PutFileRequest
-	78,  // 174: agent.v1.AgentService.Push:input_type -> agent.v1.PushRequest
-	124, // 175: agent.v1.AgentService.RemoveTemplate:input_type -> agent.v1.RemoveTemplateRequest
-	126, // 176: agent.v1.AgentService.ListTemplateImages:input_type -> agent.v1.ListTemplateImagesRequest
-	129, // 177: agent.v1.AgentService.ListUnusedImages:input_type -> agent.v1.ListUnusedImagesRequest
-	131, // 178: agent.v1.AgentService.EvictImage:input_type -> agent.v1.EvictImageRequest
-	133, // 179: agent.v1.AgentService.StoreImageCopy:input_type -> agent.v1.StoreImageCopyRequest
-	135, // 180: agent.v1.AgentService.ListImageCopies:input_type -> agent.v1.ListImageCopiesRequest
-	137, // 181: agent.v1.AgentService.RemoveImageCopy:input_type -> agent.v1.RemoveImageCopyRequest
-	81,  // 182: agent.v1.AgentService.DescribeImage:input_type -> agent.v1.DescribeImageRequest
-	82,  // 183: agent.v1.AgentService.ResolveImage:input_type -> agent.v1.ResolveImageRequest
-	85,  // 184: agent.v1.AgentService.EstimatePull:input_type -> agent.v1.EstimatePullRequest
-	62,  // 185: agent.v1.AgentService.Pause:input_type -> agent.v1.PauseRequest
-	64,  // 186: agent.v1.AgentService.Resume:input_type -> agent.v1.ResumeRequest
-	68,  // 187: agent.v1.AgentService.Snapshot:input_type -> agent.v1.SnapshotRequest
-	70,  // 188: agent.v1.AgentService.Rollback:input_type -> agent.v1.RollbackRequest
-	65,  // 189: agent.v1.AgentService.Resize:input_type -> agent.v1.ResizeRequest
-	72,  // 190: agent.v1.AgentService.RemoveCheckpoint:input_type -> agent.v1.RemoveCheckpointRequest
-	37,  // 191: agent.v1.AgentService.Fetch:input_type -> agent.v1.FetchRequest
-	39,  // 192: agent.v1.AgentService.Store:input_type -> agent.v1.StoreRequest
-	42,  // 193: agent.v1.AgentService.Depart:input_type -> agent.v1.DepartRequest
-	44,  // 194: agent.v1.AgentService.Receive:input_type -> agent.v1.ReceiveRequest
-	46,  // 195: agent.v1.AgentService.Arrive:input_type -> agent.v1.ArriveRequest
-	48,  // 196: agent.v1.AgentService.Return:input_type -> agent.v1.ReturnRequest
-	50,  // 197: agent.v1.AgentService.Forget:input_type -> agent.v1.ForgetRequest
-	57,  // 198: agent.v1.AgentService.Guard:input_type -> agent.v1.GuardRequest
-	52,  // 199: agent.v1.AgentService.RecoverSandbox:input_type -> agent.v1.RecoverSandboxRequest
-	54,  // 200: agent.v1.AgentService.Evacuate:input_type -> agent.v1.EvacuateRequest
-	17,  // 201: agent.v1.AgentService.PutVolume:input_type -> agent.v1.PutVolumeRequest
-	19,  // 202: agent.v1.AgentService.RemoveVolume:input_type -> agent.v1.RemoveVolumeRequest
-	21,  // 203: agent.v1.AgentService.ResizeVolume:input_type -> agent.v1.ResizeVolumeRequest
-	23,  // 204: agent.v1.AgentService.ReleaseVolume:input_type -> agent.v1.ReleaseVolumeRequest
-	25,  // 205: agent.v1.AgentService.ListVolumes:input_type -> agent.v1.ListVolumesRequest
-	27,  // 206: agent.v1.AgentService.MeasureVolume:input_type -> agent.v1.MeasureVolumeRequest
-	32,  // 207: agent.v1.AgentService.MountVolume:input_type -> agent.v1.MountVolumeRequest
-	34,  // 208: agent.v1.AgentService.UnmountVolume:input_type -> agent.v1.UnmountVolumeRequest
-	29,  // 209: agent.v1.AgentService.ProbeStorage:input_type -> agent.v1.ProbeStorageRequest
-	7,   // 210: agent.v1.AgentService.SetNetworks:input_type -> agent.v1.SetNetworksRequest
-	4,   // 211: agent.v1.AgentService.ListConnections:input_type -> agent.v1.ListConnectionsRequest
-	95,  // 212: agent.v1.AgentService.Create:output_type -> agent.v1.CreateResponse
-	99,  // 213: agent.v1.AgentService.CancelCreate:output_type -> agent.v1.CancelCreateResponse
-	97,  // 214: agent.v1.AgentService.Get:output_type -> agent.v1.GetResponse
-	101, // 215: agent.v1.AgentService.Kill:output_type -> agent.v1.KillResponse
-	103, // 216: agent.v1.AgentService.SetTimeout:output_type -> agent.v1.SetTimeoutResponse
-	105, // 217: agent.v1.AgentService.SetMetadata:output_type -> agent.v1.SetMetadataResponse
-	107, // 218: agent.v1.AgentService.SetEgress:output_type -> agent.v1.SetEgressResponse
-	112, // 219: agent.v1.AgentService.EgressLog:output_type -> agent.v1.EgressLogResponse
-	109, // 220: agent.v1.AgentService.SetEgressCredentials:output_type -> agent.v1.SetEgressCredentialsResponse
-	115, // 221: agent.v1.AgentService.Metrics:output_type -> agent.v1.MetricsResponse
-	118, // 222: agent.v1.AgentService.Logs:output_type -> agent.v1.LogsResponse
-	121, // 223: agent.v1.AgentService.Build:output_type -> agent.v1.BuildResponse
-	123, // 224: agent.v1.AgentService.GetBuild:output_type -> agent.v1.GetBuildResponse
-	75,  // 225: agent.v1.AgentService.CancelBuild:output_type -> agent.v1.CancelBuildResponse
-	77,  // 226: agent.v1.AgentService.PutFile:output_type -> agent.v1.PutFileResponse
-	79,  // 227: agent.v1.AgentService.Push:output_type -> agent.v1.PushResponse
-	125, // 228: agent.v1.AgentService.RemoveTemplate:output_type -> agent.v1.RemoveTemplateResponse
-	127, // 229: agent.v1.AgentService.ListTemplateImages:output_type -> agent.v1.ListTemplateImagesResponse
-	130, // 230: agent.v1.AgentService.ListUnusedImages:output_type -> agent.v1.ListUnusedImagesResponse
-	132, // 231: agent.v1.AgentService.EvictImage:output_type -> agent.v1.EvictImageResponse
-	134, // 232: agent.v1.AgentService.StoreImageCopy:output_type -> agent.v1.StoreImageCopyResponse
-	136, // 233: agent.v1.AgentService.ListImageCopies:output_type -> agent.v1.ListImageCopiesResponse
-	138, // 234: agent.v1.AgentService.RemoveImageCopy:output_type -> agent.v1.RemoveImageCopyResponse
-	87,  // 235: agent.v1.AgentService.DescribeImage:output_type -> agent.v1.DescribeImageResponse
-	83,  // 236: agent.v1.AgentService.ResolveImage:output_type -> agent.v1.ResolveImageResponse
-	86,  // 237: agent.v1.AgentService.EstimatePull:output_type -> agent.v1.EstimatePullResponse
-	63,  // 238: agent.v1.AgentService.Pause:output_type -> agent.v1.PauseResponse
-	67,  // 239: agent.v1.AgentService.Resume:output_type -> agent.v1.ResumeResponse
-	69,  // 240: agent.v1.AgentService.Snapshot:output_type -> agent.v1.SnapshotResponse
-	71,  // 241: agent.v1.AgentService.Rollback:output_type -> agent.v1.RollbackResponse
-	66,  // 242: agent.v1.AgentService.Resize:output_type -> agent.v1.ResizeResponse
-	73,  // 243: agent.v1.AgentService.RemoveCheckpoint:output_type -> agent.v1.RemoveCheckpointResponse
-	38,  // 244: agent.v1.AgentService.Fetch:output_type -> agent.v1.FetchResponse
-	40,  // 245: agent.v1.AgentService.Store:output_type -> agent.v1.StoreResponse
-	43,  // 246: agent.v1.AgentService.Depart:output_type -> agent.v1.DepartResponse
-	45,  // 247: agent.v1.AgentService.Receive:output_type -> agent.v1.ReceiveResponse
-	47,  // 248: agent.v1.AgentService.Arrive:output_type -> agent.v1.ArriveResponse
-	49,  // 249: agent.v1.AgentService.Return:output_type -> agent.v1.ReturnResponse
-	51,  // 250: agent.v1.AgentService.Forget:output_type -> agent.v1.ForgetResponse
-	58,  // 251: agent.v1.AgentService.Guard:output_type -> agent.v1.GuardResponse
-	53,  // 252: agent.v1.AgentService.RecoverSandbox:output_type -> agent.v1.RecoverSandboxResponse
-	55,  // 253: agent.v1.AgentService.Evacuate:output_type -> agent.v1.EvacuateResponse
-	18,  // 254: agent.v1.AgentService.PutVolume:output_type -> agent.v1.PutVolumeResponse
-	20,  // 255: agent.v1.AgentService.RemoveVolume:output_type -> agent.v1.RemoveVolumeResponse
-	22,  // 256: agent.v1.AgentService.ResizeVolume:output_type -> agent.v1.ResizeVolumeResponse
-	24,  // 257: agent.v1.AgentService.ReleaseVolume:output_type -> agent.v1.ReleaseVolumeResponse
-	26,  // 258: agent.v1.AgentService.ListVolumes:output_type -> agent.v1.ListVolumesResponse
-	28,  // 259: agent.v1.AgentService.MeasureVolume:output_type -> agent.v1.MeasureVolumeResponse
-	33,  // 260: agent.v1.AgentService.MountVolume:output_type -> agent.v1.MountVolumeResponse
-	35,  // 261: agent.v1.AgentService.UnmountVolume:output_type -> agent.v1.UnmountVolumeResponse
-	30,  // 262: agent.v1.AgentService.ProbeStorage:output_type -> agent.v1.ProbeStorageResponse
-	12,  // 263: agent.v1.AgentService.SetNetworks:output_type -> agent.v1.SetNetworksResponse
-	5,   // 264: agent.v1.AgentService.ListConnections:output_type -> agent.v1.ListConnectionsResponse
-	212, // [212:265] is the sub-list for method output_type
-	159, // [159:212] is the sub-list for method input_type
-	159, // [159:159] is the sub-list for extension type_name
-	159, // [159:159] is the sub-list for extension extendee
-	0,   // [0:159] is the sub-list for field type_name
+	160, // 113: agent.v1.CreateRequest.waited:type_name -> google.protobuf.Duration
+	89,  // 114: agent.v1.CreateResponse.sandbox:type_name -> agent.v1.Sandbox
+	139, // 115: agent.v1.CreateResponse.load:type_name -> agent.v1.Load
+	89,  // 116: agent.v1.GetResponse.sandbox:type_name -> agent.v1.Sandbox
+	139, // 117: agent.v1.KillResponse.load:type_name -> agent.v1.Load
+	160, // 118: agent.v1.SetTimeoutRequest.timeout:type_name -> google.protobuf.Duration
+	89,  // 119: agent.v1.SetTimeoutResponse.sandbox:type_name -> agent.v1.Sandbox
+	153, // 120: agent.v1.SetMetadataRequest.metadata:type_name -> agent.v1.SetMetadataRequest.MetadataEntry
+	89,  // 121: agent.v1.SetMetadataResponse.sandbox:type_name -> agent.v1.Sandbox
+	92,  // 122: agent.v1.SetEgressRequest.egress:type_name -> agent.v1.EgressRules
+	89,  // 123: agent.v1.SetEgressResponse.sandbox:type_name -> agent.v1.Sandbox
+	159, // 124: agent.v1.EgressLogRequest.after:type_name -> google.protobuf.Timestamp
+	159, // 125: agent.v1.EgressEntry.time:type_name -> google.protobuf.Timestamp
+	111, // 126: agent.v1.EgressLogResponse.entries:type_name -> agent.v1.EgressEntry
+	159, // 127: agent.v1.MetricsRequest.start:type_name -> google.protobuf.Timestamp
+	159, // 128: agent.v1.MetricsRequest.end:type_name -> google.protobuf.Timestamp
+	159, // 129: agent.v1.MetricSample.time:type_name -> google.protobuf.Timestamp
+	114, // 130: agent.v1.MetricsResponse.samples:type_name -> agent.v1.MetricSample
+	159, // 131: agent.v1.LogsRequest.start:type_name -> google.protobuf.Timestamp
+	159, // 132: agent.v1.LogEntry.time:type_name -> google.protobuf.Timestamp
+	154, // 133: agent.v1.LogEntry.fields:type_name -> agent.v1.LogEntry.FieldsEntry
+	117, // 134: agent.v1.LogsResponse.entries:type_name -> agent.v1.LogEntry
+	60,  // 135: agent.v1.BuildRequest.base_guest:type_name -> agent.v1.GuestSettings
+	120, // 136: agent.v1.BuildRequest.steps:type_name -> agent.v1.BuildStep
+	88,  // 137: agent.v1.BuildRequest.resources:type_name -> agent.v1.Resources
+	80,  // 138: agent.v1.BuildRequest.base_config:type_name -> agent.v1.ImageConfig
+	155, // 139: agent.v1.BuildRequest.run_env:type_name -> agent.v1.BuildRequest.RunEnvEntry
+	60,  // 140: agent.v1.BuildRequest.start_guest:type_name -> agent.v1.GuestSettings
+	92,  // 141: agent.v1.BuildRequest.egress:type_name -> agent.v1.EgressRules
+	156, // 142: agent.v1.BuildRequest.secrets:type_name -> agent.v1.BuildRequest.SecretsEntry
+	157, // 143: agent.v1.BuildRequest.manifests:type_name -> agent.v1.BuildRequest.ManifestsEntry
+	160, // 144: agent.v1.GetBuildRequest.wait:type_name -> google.protobuf.Duration
+	3,   // 145: agent.v1.GetBuildResponse.state:type_name -> agent.v1.BuildState
+	117, // 146: agent.v1.GetBuildResponse.entries:type_name -> agent.v1.LogEntry
+	60,  // 147: agent.v1.GetBuildResponse.guest:type_name -> agent.v1.GuestSettings
+	59,  // 148: agent.v1.GetBuildResponse.checkpoint:type_name -> agent.v1.Checkpoint
+	88,  // 149: agent.v1.GetBuildResponse.resources:type_name -> agent.v1.Resources
+	80,  // 150: agent.v1.GetBuildResponse.config:type_name -> agent.v1.ImageConfig
+	84,  // 151: agent.v1.GetBuildResponse.layers:type_name -> agent.v1.ImageLayer
+	160, // 152: agent.v1.GetBuildResponse.retry_after:type_name -> google.protobuf.Duration
+	128, // 153: agent.v1.ListTemplateImagesResponse.images:type_name -> agent.v1.TemplateImage
+	36,  // 154: agent.v1.EvictImageRequest.peers:type_name -> agent.v1.Peer
+	158, // 155: agent.v1.ListImageCopiesResponse.copies:type_name -> agent.v1.ListImageCopiesResponse.CopiesEntry
+	88,  // 156: agent.v1.Load.capacity:type_name -> agent.v1.Resources
+	88,  // 157: agent.v1.Load.allocated:type_name -> agent.v1.Resources
+	140, // 158: agent.v1.Load.problems:type_name -> agent.v1.HostProblem
+	0,   // 159: agent.v1.Load.evacuation:type_name -> agent.v1.Evacuation
+	94,  // 160: agent.v1.AgentService.Create:input_type -> agent.v1.CreateRequest
+	98,  // 161: agent.v1.AgentService.CancelCreate:input_type -> agent.v1.CancelCreateRequest
+	96,  // 162: agent.v1.AgentService.Get:input_type -> agent.v1.GetRequest
+	100, // 163: agent.v1.AgentService.Kill:input_type -> agent.v1.KillRequest
+	102, // 164: agent.v1.AgentService.SetTimeout:input_type -> agent.v1.SetTimeoutRequest
+	104, // 165: agent.v1.AgentService.SetMetadata:input_type -> agent.v1.SetMetadataRequest
+	106, // 166: agent.v1.AgentService.SetEgress:input_type -> agent.v1.SetEgressRequest
+	110, // 167: agent.v1.AgentService.EgressLog:input_type -> agent.v1.EgressLogRequest
+	108, // 168: agent.v1.AgentService.SetEgressCredentials:input_type -> agent.v1.SetEgressCredentialsRequest
+	113, // 169: agent.v1.AgentService.Metrics:input_type -> agent.v1.MetricsRequest
+	116, // 170: agent.v1.AgentService.Logs:input_type -> agent.v1.LogsRequest
+	119, // 171: agent.v1.AgentService.Build:input_type -> agent.v1.BuildRequest
+	122, // 172: agent.v1.AgentService.GetBuild:input_type -> agent.v1.GetBuildRequest
+	74,  // 173: agent.v1.AgentService.CancelBuild:input_type -> agent.v1.CancelBuildRequest
+	76,  // 174: agent.v1.AgentService.PutFile:input_type -> agent.v1.PutFileRequest
+	78,  // 175: agent.v1.AgentService.Push:input_type -> agent.v1.PushRequest
+	124, // 176: agent.v1.AgentService.RemoveTemplate:input_type -> agent.v1.RemoveTemplateRequest
+	126, // 177: agent.v1.AgentService.ListTemplateImages:input_type -> agent.v1.ListTemplateImagesRequest
+	129, // 178: agent.v1.AgentService.ListUnusedImages:input_type -> agent.v1.ListUnusedImagesRequest
+	131, // 179: agent.v1.AgentService.EvictImage:input_type -> agent.v1.EvictImageRequest
+	133, // 180: agent.v1.AgentService.StoreImageCopy:input_type -> agent.v1.StoreImageCopyRequest
+	135, // 181: agent.v1.AgentService.ListImageCopies:input_type -> agent.v1.ListImageCopiesRequest
+	137, // 182: agent.v1.AgentService.RemoveImageCopy:input_type -> agent.v1.RemoveImageCopyRequest
+	81,  // 183: agent.v1.AgentService.DescribeImage:input_type -> agent.v1.DescribeImageRequest
+	82,  // 184: agent.v1.AgentService.ResolveImage:input_type -> agent.v1.ResolveImageRequest
+	85,  // 185: agent.v1.AgentService.EstimatePull:input_type -> agent.v1.EstimatePullRequest
+	62,  // 186: agent.v1.AgentService.Pause:input_type -> agent.v1.PauseRequest
+	64,  // 187: agent.v1.AgentService.Resume:input_type -> agent.v1.ResumeRequest
+	68,  // 188: agent.v1.AgentService.Snapshot:input_type -> agent.v1.SnapshotRequest
+	70,  // 189: agent.v1.AgentService.Rollback:input_type -> agent.v1.RollbackRequest
+	65,  // 190: agent.v1.AgentService.Resize:input_type -> agent.v1.ResizeRequest
+	72,  // 191: agent.v1.AgentService.RemoveCheckpoint:input_type -> agent.v1.RemoveCheckpointRequest
+	37,  // 192: agent.v1.AgentService.Fetch:input_type -> agent.v1.FetchRequest
+	39,  // 193: agent.v1.AgentService.Store:input_type -> agent.v1.StoreRequest
+	42,  // 194: agent.v1.AgentService.Depart:input_type -> agent.v1.DepartRequest
+	44,  // 195: agent.v1.AgentService.Receive:input_type -> agent.v1.ReceiveRequest
+	46,  // 196: agent.v1.AgentService.Arrive:input_type -> agent.v1.ArriveRequest
+	48,  // 197: agent.v1.AgentService.Return:input_type -> agent.v1.ReturnRequest
+	50,  // 198: agent.v1.AgentService.Forget:input_type -> agent.v1.ForgetRequest
+	57,  // 199: agent.v1.AgentService.Guard:input_type -> agent.v1.GuardRequest
+	52,  // 200: agent.v1.AgentService.RecoverSandbox:input_type -> agent.v1.RecoverSandboxRequest
+	54,  // 201: agent.v1.AgentService.Evacuate:input_type -> agent.v1.EvacuateRequest
+	17,  // 202: agent.v1.AgentService.PutVolume:input_type -> agent.v1.PutVolumeRequest
+	19,  // 203: agent.v1.AgentService.RemoveVolume:input_type -> agent.v1.RemoveVolumeRequest
+	21,  // 204: agent.v1.AgentService.ResizeVolume:input_type -> agent.v1.ResizeVolumeRequest
+	23,  // 205: agent.v1.AgentService.ReleaseVolume:input_type -> agent.v1.ReleaseVolumeRequest
+	25,  // 206: agent.v1.AgentService.ListVolumes:input_type -> agent.v1.ListVolumesRequest
+	27,  // 207: agent.v1.AgentService.MeasureVolume:input_type -> agent.v1.MeasureVolumeRequest
+	32,  // 208: agent.v1.AgentService.MountVolume:input_type -> agent.v1.MountVolumeRequest
+	34,  // 209: agent.v1.AgentService.UnmountVolume:input_type -> agent.v1.UnmountVolumeRequest
+	29,  // 210: agent.v1.AgentService.ProbeStorage:input_type -> agent.v1.ProbeStorageRequest
+	7,   // 211: agent.v1.AgentService.SetNetworks:input_type -> agent.v1.SetNetworksRequest
+	4,   // 212: agent.v1.AgentService.ListConnections:input_type -> agent.v1.ListConnectionsRequest
+	95,  // 213: agent.v1.AgentService.Create:output_type -> agent.v1.CreateResponse
+	99,  // 214: agent.v1.AgentService.CancelCreate:output_type -> agent.v1.CancelCreateResponse
+	97,  // 215: agent.v1.AgentService.Get:output_type -> agent.v1.GetResponse
+	101, // 216: agent.v1.AgentService.Kill:output_type -> agent.v1.KillResponse
+	103, // 217: agent.v1.AgentService.SetTimeout:output_type -> agent.v1.SetTimeoutResponse
+	105, // 218: agent.v1.AgentService.SetMetadata:output_type -> agent.v1.SetMetadataResponse
+	107, // 219: agent.v1.AgentService.SetEgress:output_type -> agent.v1.SetEgressResponse
+	112, // 220: agent.v1.AgentService.EgressLog:output_type -> agent.v1.EgressLogResponse
+	109, // 221: agent.v1.AgentService.SetEgressCredentials:output_type -> agent.v1.SetEgressCredentialsResponse
+	115, // 222: agent.v1.AgentService.Metrics:output_type -> agent.v1.MetricsResponse
+	118, // 223: agent.v1.AgentService.Logs:output_type -> agent.v1.LogsResponse
+	121, // 224: agent.v1.AgentService.Build:output_type -> agent.v1.BuildResponse
+	123, // 225: agent.v1.AgentService.GetBuild:output_type -> agent.v1.GetBuildResponse
+	75,  // 226: agent.v1.AgentService.CancelBuild:output_type -> agent.v1.CancelBuildResponse
+	77,  // 227: agent.v1.AgentService.PutFile:output_type -> agent.v1.PutFileResponse
+	79,  // 228: agent.v1.AgentService.Push:output_type -> agent.v1.PushResponse
+	125, // 229: agent.v1.AgentService.RemoveTemplate:output_type -> agent.v1.RemoveTemplateResponse
+	127, // 230: agent.v1.AgentService.ListTemplateImages:output_type -> agent.v1.ListTemplateImagesResponse
+	130, // 231: agent.v1.AgentService.ListUnusedImages:output_type -> agent.v1.ListUnusedImagesResponse
+	132, // 232: agent.v1.AgentService.EvictImage:output_type -> agent.v1.EvictImageResponse
+	134, // 233: agent.v1.AgentService.StoreImageCopy:output_type -> agent.v1.StoreImageCopyResponse
+	136, // 234: agent.v1.AgentService.ListImageCopies:output_type -> agent.v1.ListImageCopiesResponse
+	138, // 235: agent.v1.AgentService.RemoveImageCopy:output_type -> agent.v1.RemoveImageCopyResponse
+	87,  // 236: agent.v1.AgentService.DescribeImage:output_type -> agent.v1.DescribeImageResponse
+	83,  // 237: agent.v1.AgentService.ResolveImage:output_type -> agent.v1.ResolveImageResponse
+	86,  // 238: agent.v1.AgentService.EstimatePull:output_type -> agent.v1.EstimatePullResponse
+	63,  // 239: agent.v1.AgentService.Pause:output_type -> agent.v1.PauseResponse
+	67,  // 240: agent.v1.AgentService.Resume:output_type -> agent.v1.ResumeResponse
+	69,  // 241: agent.v1.AgentService.Snapshot:output_type -> agent.v1.SnapshotResponse
+	71,  // 242: agent.v1.AgentService.Rollback:output_type -> agent.v1.RollbackResponse
+	66,  // 243: agent.v1.AgentService.Resize:output_type -> agent.v1.ResizeResponse
+	73,  // 244: agent.v1.AgentService.RemoveCheckpoint:output_type -> agent.v1.RemoveCheckpointResponse
+	38,  // 245: agent.v1.AgentService.Fetch:output_type -> agent.v1.FetchResponse
+	40,  // 246: agent.v1.AgentService.Store:output_type -> agent.v1.StoreResponse
+	43,  // 247: agent.v1.AgentService.Depart:output_type -> agent.v1.DepartResponse
+	45,  // 248: agent.v1.AgentService.Receive:output_type -> agent.v1.ReceiveResponse
+	47,  // 249: agent.v1.AgentService.Arrive:output_type -> agent.v1.ArriveResponse
+	49,  // 250: agent.v1.AgentService.Return:output_type -> agent.v1.ReturnResponse
+	51,  // 251: agent.v1.AgentService.Forget:output_type -> agent.v1.ForgetResponse
+	58,  // 252: agent.v1.AgentService.Guard:output_type -> agent.v1.GuardResponse
+	53,  // 253: agent.v1.AgentService.RecoverSandbox:output_type -> agent.v1.RecoverSandboxResponse
+	55,  // 254: agent.v1.AgentService.Evacuate:output_type -> agent.v1.EvacuateResponse
+	18,  // 255: agent.v1.AgentService.PutVolume:output_type -> agent.v1.PutVolumeResponse
+	20,  // 256: agent.v1.AgentService.RemoveVolume:output_type -> agent.v1.RemoveVolumeResponse
+	22,  // 257: agent.v1.AgentService.ResizeVolume:output_type -> agent.v1.ResizeVolumeResponse
+	24,  // 258: agent.v1.AgentService.ReleaseVolume:output_type -> agent.v1.ReleaseVolumeResponse
+	26,  // 259: agent.v1.AgentService.ListVolumes:output_type -> agent.v1.ListVolumesResponse
+	28,  // 260: agent.v1.AgentService.MeasureVolume:output_type -> agent.v1.MeasureVolumeResponse
+	33,  // 261: agent.v1.AgentService.MountVolume:output_type -> agent.v1.MountVolumeResponse
+	35,  // 262: agent.v1.AgentService.UnmountVolume:output_type -> agent.v1.UnmountVolumeResponse
+	30,  // 263: agent.v1.AgentService.ProbeStorage:output_type -> agent.v1.ProbeStorageResponse
+	12,  // 264: agent.v1.AgentService.SetNetworks:output_type -> agent.v1.SetNetworksResponse
+	5,   // 265: agent.v1.AgentService.ListConnections:output_type -> agent.v1.ListConnectionsResponse
+	213, // [213:266] is the sub-list for method output_type
+	160, // [160:213] is the sub-list for method input_type
+	160, // [160:160] is the sub-list for extension type_name
+	160, // [160:160] is the sub-list for extension extendee
+	0,   // [0:160] is the sub-list for field type_name
 }
 
 func init() { file_agent_v1_agent_proto_init() }

@@ -785,7 +785,9 @@ type Change struct {
 	Type    string      `protobuf:"bytes,3,opt,name=type,proto3" json:"type,omitempty"`
 	Sandbox *v1.Sandbox `protobuf:"bytes,4,opt,name=sandbox,proto3" json:"sandbox,omitempty"`
 	// Human-readable detail in addition to the sandbox's state and reason.
-	Message       string `protobuf:"bytes,5,opt,name=message,proto3" json:"message,omitempty"`
+	Message string `protobuf:"bytes,5,opt,name=message,proto3" json:"message,omitempty"`
+	// An activity.Activity as JSON. Nodes before 0.6 send none, and neither does a full report for an acknowledged change.
+	Activity      []byte `protobuf:"bytes,6,opt,name=activity,proto3" json:"activity,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -853,6 +855,13 @@ func (x *Change) GetMessage() string {
 		return x.Message
 	}
 	return ""
+}
+
+func (x *Change) GetActivity() []byte {
+	if x != nil {
+		return x.Activity
+	}
+	return nil
 }
 
 type ReportResponse struct {
@@ -1135,13 +1144,14 @@ const file_node_v1_node_proto_rawDesc = "" +
 	"\x05error\x18\x04 \x01(\tR\x05error\"9\n" +
 	"\aRefusal\x12\x16\n" +
 	"\x06member\x18\x01 \x01(\tR\x06member\x12\x16\n" +
-	"\x06serial\x18\x02 \x01(\tR\x06serial\"\xaf\x01\n" +
+	"\x06serial\x18\x02 \x01(\tR\x06serial\"\xcb\x01\n" +
 	"\x06Change\x12\x1a\n" +
 	"\bsequence\x18\x01 \x01(\x03R\bsequence\x12.\n" +
 	"\x04time\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\x12\x12\n" +
 	"\x04type\x18\x03 \x01(\tR\x04type\x12+\n" +
 	"\asandbox\x18\x04 \x01(\v2\x11.agent.v1.SandboxR\asandbox\x12\x18\n" +
-	"\amessage\x18\x05 \x01(\tR\amessage\"\xce\x04\n" +
+	"\amessage\x18\x05 \x01(\tR\amessage\x12\x1a\n" +
+	"\bactivity\x18\x06 \x01(\fR\bactivity\"\xce\x04\n" +
 	"\x0eReportResponse\x123\n" +
 	"\x15acknowledged_sequence\x18\x01 \x01(\x03R\x14acknowledgedSequence\x12\x1a\n" +
 	"\bcordoned\x18\x02 \x01(\bR\bcordoned\x123\n" +
