@@ -58,6 +58,7 @@ type Project struct {
 	BuildEnv        string `json:"build_env,omitempty"`
 	ImageUser       bool   `json:"image_user,omitempty"`
 	ImageMode       string `json:"image_mode,omitempty"`
+	CommandText     bool   `json:"command_text,omitempty"`
 	RetainPaused    string `json:"retain_paused,omitempty"`
 	RetainSnapshots string `json:"retain_snapshots,omitempty"`
 	RetainTemplates string `json:"retain_templates,omitempty"`

@@ -52,6 +52,8 @@ type UpdateProjectRequest struct {
 	ImageUser *bool `json:"image_user,omitempty"`
 	// ImageMode is "docker" to leave the images of new builds and pulls unchanged, or "e2b" to prepare them as E2B does.
 	ImageMode *string `json:"image_mode,omitempty"`
+	// CommandText stores the text of commands in the records of new sandboxes.
+	CommandText *bool `json:"command_text,omitempty"`
 	// RetainPaused, RetainSnapshots and RetainTemplates are the periods without use after which the server deletes a paused sandbox,
 	// a snapshot or a template, such as "12h" or "30d". Empty or "off" means never.
 	RetainPaused    *string `json:"retain_paused,omitempty"`

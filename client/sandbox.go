@@ -174,7 +174,7 @@ func (c *Client) CountSandboxes(ctx context.Context, l ListSandboxesOptions) (in
 	return n, nil
 }
 
-func (c *Client) sandboxes(ctx context.Context, l ListSandboxesOptions) ([]Sandbox, http.Header, error) {
+func (l *ListSandboxesOptions) query() url.Values {
 	q := url.Values{
 		"state": {strings.Join(l.States, ",")}, "template": {l.Template}, "search": {l.Search}, "node": {l.Node}, "limit": {formatInt(int64(l.Limit))}, "next": {l.Next},
 	}
@@ -182,8 +182,12 @@ func (c *Client) sandboxes(ctx context.Context, l ListSandboxesOptions) ([]Sandb
 		q.Add("metadata", k+"="+v)
 	}
 	slices.Sort(q["metadata"])
+	return q
+}
+
+func (c *Client) sandboxes(ctx context.Context, l ListSandboxesOptions) ([]Sandbox, http.Header, error) {
 	var out []Sandbox
-	header, err := c.call(ctx, http.MethodGet, withQuery("/v1/sandboxes", q), nil, &out)
+	header, err := c.call(ctx, http.MethodGet, withQuery("/v1/sandboxes", l.query()), nil, &out)
 	return out, header, err
 }
 

@@ -18,7 +18,7 @@ func groupCommands(root *cobra.Command) {
 		{"Users and access", []string{"login", "logout", "whoami", "session", "user", "project", "key", "access"}},
 		{"Install and run hosts", []string{"install", "upgrade", "reset", "bundle", "server", "run", "resume", "reload", "wait", "prime"}},
 		{"Manage the cluster", []string{"token", "join", "leave", "launch", "connect", "forget", "node", "proxy", "schedule", "cert", "backup", "restore"}},
-		{"Monitor and troubleshoot", []string{"logs", "events", "audit", "webhook", "doctor", "smoke", "inspect", "bench"}},
+		{"Monitor and troubleshoot", []string{"report", "logs", "events", "audit", "webhook", "doctor", "smoke", "inspect", "bench"}},
 		{"Other commands", []string{"version", "completion", "help"}},
 	} {
 		root.AddGroup(&cobra.Group{ID: group.title, Title: group.title + ":"})

@@ -168,7 +168,7 @@ func (s *serverRole) config(ctx context.Context, plane *planeConfig) (server.Con
 		VMSSHAddress: sshGatewayAddress(d.cfg), ImageDir: d.path("server", "images"), ConvertImage: vmm.Converter(d.path("server", "convert")), DebianImage: d.makeDebianDisk,
 		ReadImageHead: vmm.HeadReader(d.path("server", "convert")),
 		Provider:      ssoProvider(d.cfg), Grants: grants, Log: d.log, Limits: d.limits(), Policy: *cmp.Or(d.policy.Load(), &policy), About: d.about(sentries),
-		History: events{s.files.history, plane.writer}, Usage: usage{s.files.history, plane.writer},
+		History: events{s.files.history, plane.writer}, Records: s.files.history, Usage: usage{s.files.history, plane.writer},
 		Authority: s.cluster.ca, Gate: s.cluster, CertificateTTL: d.cfg.CertificateLife, CertificateGrace: orNone(d.cfg.CertificateGrace), DialedProxies: s.cluster.proxies,
 		Dir: d.path("server"), UploadDir: d.path("server", "uploads"), Webhooks: webhook.Dir(d.path("server", "webhooks")), Reserved: reservedDestinations(d.cfg), Outbound: outboundRules(d.cfg),
 		SSHServer: d.binaries.sshServer,

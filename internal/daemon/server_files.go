@@ -84,7 +84,7 @@ func (e events) Append(ctx context.Context, all []cluster.Event) error {
 	for _, one := range all {
 		out = append(out, history.Event{
 			Time: one.Time, Type: one.Type, NodeID: one.NodeID, Sequence: one.Sequence, SandboxID: one.SandboxID, Project: one.Project,
-			Message: one.Message, Fields: one.Fields, Metadata: one.Metadata,
+			Message: one.Message, Fields: one.Fields, Metadata: one.Metadata, Update: one.Update,
 		})
 	}
 	return e.writer.Append(ctx, out)

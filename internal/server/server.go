@@ -102,6 +102,7 @@ type Config struct {
 	Provider users.Provider
 	Grants   []types.Grant
 	History  cluster.History
+	Records  sandboxes.RecordReader
 	Log      *slog.Logger
 	Limits   cluster.Limits
 	Policy   scheduler.Policy
@@ -207,7 +208,7 @@ func New(ctx context.Context, cfg Config) (*Server, error) {
 	}
 	s.Routing = routing.New(s.Cluster, s.Liveness, s.Membership, routing.Config{Secret: keys.agents, ClientSecret: keys.clients, DialedProxies: cfg.DialedProxies, Holders: holders.New(s.APIKeys, s.Users), OnListeners: s.Projects.Services.RegisterProxy})
 	s.Liveness.Follow(s.Routing.Usage, s.Membership.NameOf)
-	s.Sandboxes = sandboxes.New(sandboxes.Config{Cluster: s.Cluster, Templates: s.Templates, Images: s.Images, Volumes: s.Volumes, Networks: s.Networks, Routing: s.Routing, Injection: s.Injection, Pins: cfg.Pins})
+	s.Sandboxes = sandboxes.New(sandboxes.Config{Cluster: s.Cluster, Templates: s.Templates, Images: s.Images, Volumes: s.Volumes, Networks: s.Networks, Routing: s.Routing, Injection: s.Injection, Pins: cfg.Pins, Records: cfg.Records})
 	s.GuestIO = guestio.New(s.Sandboxes, s.Routing, cfg.DialGuest, cfg.SSHServer)
 	s.Workshops = workshop.New(s.Cluster, workshop.Config{Records: records.workshops, Templates: s.Templates, Control: s.Sandboxes, VMs: s.VMs, Guests: s.GuestIO, Files: s.VMImages})
 	s.Utilization = utilization.New(s.Cluster.Nodes.List)

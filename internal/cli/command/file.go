@@ -14,6 +14,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/cloister-dev/cloister/internal/lib/durable"
+	"github.com/cloister-dev/cloister/internal/lib/textfile"
 	"github.com/cloister-dev/cloister/internal/rpc/clientconn"
 )
 
@@ -47,21 +48,12 @@ func WriteCSV(to io.Writer, rows [][]string) error {
 	for _, row := range rows {
 		cells := make([]string, 0, len(row))
 		for _, c := range row {
-			cells = append(cells, EscapeCSVCell(c))
+			cells = append(cells, textfile.EscapeCSVCell(c))
 		}
 		_ = w.Write(cells) // Flush reports write errors
 	}
 	w.Flush()
 	return w.Error()
-}
-
-// EscapeCSVCell prefixes an apostrophe to text that a spreadsheet could interpret as a formula.
-func EscapeCSVCell(text string) string {
-	text = clientconn.Printable(text)
-	if strings.IndexAny(text, "=+-@|%'") == 0 || strings.HasPrefix(text, "＝") || strings.HasPrefix(text, "＋") || strings.HasPrefix(text, "－") || strings.HasPrefix(text, "＠") {
-		return "'" + text
-	}
-	return text
 }
 
 // Download saves a stream to a new file, or to standard output for "-". The file appears only once it is complete.

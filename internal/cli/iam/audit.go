@@ -14,6 +14,7 @@ import (
 	"github.com/cloister-dev/cloister/client"
 	"github.com/cloister-dev/cloister/internal/cli/command"
 	"github.com/cloister-dev/cloister/internal/daemon/config"
+	"github.com/cloister-dev/cloister/internal/lib/textfile"
 	"github.com/cloister-dev/cloister/internal/rpc/clientconn"
 )
 
@@ -191,7 +192,7 @@ func auditCSV(to io.Writer, all []client.AuditRecord, head bool) error {
 			r.Made, r.RequestID, r.Outcome, strconv.Itoa(r.Status), r.Reason, strconv.FormatInt(max(1, r.Times), 10), r.User,
 		}
 		for i, c := range cells {
-			cells[i] = command.EscapeCSVCell(c)
+			cells[i] = textfile.EscapeCSVCell(c)
 		}
 		_ = w.Write(cells)
 	}

@@ -23,7 +23,7 @@ func (a iamCommands) projectCommand() *cobra.Command {
 			"or CLOISTER_PROJECT.",
 		Example: "  cloister project create course\n  cloister key create ada --role sandboxes --project course\n  cloister sandbox ls --project course",
 	}, a.projectCreate(), a.projectList(), a.projectShow(), a.projectQuota(), a.projectSetEgress(), a.projectCheckpointEvery(), a.projectEngine(),
-		a.projectConvertSaves(), a.projectCreateWait(), a.projectBuildEnv(), a.projectImageMode(), a.projectImageUser(), a.projectRetention(),
+		a.projectConvertSaves(), a.projectCreateWait(), a.projectBuildEnv(), a.projectImageMode(), a.projectImageUser(), a.projectCommandText(), a.projectRetention(),
 		a.projectSetServices(), a.projectUsage(), a.projectRemove())
 }
 

@@ -131,6 +131,26 @@ func (a iamCommands) projectImageUser() *cobra.Command {
 	}
 }
 
+func (a iamCommands) projectCommandText() *cobra.Command {
+	return &cobra.Command{
+		Use:   "command-text NAME on|off",
+		Short: "Set whether the records of a project's sandboxes store the text of commands",
+		Long: "Set whether the records of a project's new sandboxes store the text of commands.\n\n" +
+			"A command can contain secrets. Its first 256 bytes stay in the history and its backups, where everyone\n" +
+			"who may use the project's sandboxes can read them. With off, existing records retain their text.",
+		Example:           "  cloister project command-text evals on",
+		Args:              command.Exactly(2, "a project and on or off"),
+		ValidArgsFunction: a.Complete(1, command.ProjectNames),
+		RunE: func(c *cobra.Command, args []string) error {
+			on, err := parseSwitch(args[1])
+			if err != nil {
+				return err
+			}
+			return a.setDefaults(c, args[0], client.UpdateProjectRequest{CommandText: &on})
+		},
+	}
+}
+
 func parseSwitch(word string) (bool, error) {
 	if word != "on" && word != "off" {
 		return false, &command.UsageError{Err: fmt.Errorf("%q: must be on or off", word)}
@@ -168,6 +188,9 @@ func defaultsRows(w io.Writer, p *client.Project) {
 	}
 	if p.Services != nil {
 		command.Row(w, "services", strings.Join(*p.Services, ", "))
+	}
+	if p.CommandText {
+		command.Row(w, "command text", "on")
 	}
 	if p.ImageUser {
 		command.Row(w, "image user", "on")

@@ -12,6 +12,7 @@ import (
 	"github.com/cloister-dev/cloister/client"
 	"github.com/cloister-dev/cloister/internal/cli/command"
 	"github.com/cloister-dev/cloister/internal/daemon/config"
+	"github.com/cloister-dev/cloister/internal/lib/textfile"
 )
 
 func (a iamCommands) projectUsage() *cobra.Command {
@@ -66,7 +67,7 @@ func usageCSV(to io.Writer, all []client.Usage) error {
 	for i := range all {
 		cells := append(usageCells(&all[i], 4), all[i].Project, hours(all[i].UsedCPUHours, 4))
 		for i, c := range cells {
-			cells[i] = command.EscapeCSVCell(c)
+			cells[i] = textfile.EscapeCSVCell(c)
 		}
 		_ = w.Write(cells)
 	}

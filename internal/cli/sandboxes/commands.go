@@ -22,6 +22,6 @@ func Commands(a *command.App) []*cobra.Command {
 	return []*cobra.Command{
 		sandboxCommands{a}.sandboxCommand(), templates.templateCommand(), templates.snapshotCommand(), templates.bundleCommand(),
 		volumes.volumeCommand(), volumes.storageCommand(), networkCommands{a}.networkCommand(), networkCommands{a}.dnsCommand(),
-		secretCommands{a}.secretCommand(), sandboxCommands{a}.mcpCommand(), sandboxCommands{a}.sshConfigCommand(),
+		secretCommands{a}.secretCommand(), sandboxCommands{a}.reportCommand(), sandboxCommands{a}.mcpCommand(), sandboxCommands{a}.sshConfigCommand(),
 	}
 }

@@ -121,30 +121,6 @@ func formatDeadline(s client.Sandbox) string {
 	return command.In(s.EndAt)
 }
 
-func (sc sandboxCommands) sandboxShow() *cobra.Command {
-	return &cobra.Command{
-		Use:               "show ID",
-		Short:             "Show a sandbox",
-		Example:           "  cloister sandbox show inx8o7vmx4f993ay4qv0",
-		Args:              command.Exactly(1, "one sandbox ID"),
-		ValidArgsFunction: sc.Complete(1, runningOrPausedNames),
-		RunE: func(c *cobra.Command, args []string) error {
-			cn, err := sc.Target.Connect()
-			if err != nil {
-				return err
-			}
-			s, err := cn.API.GetSandbox(c.Context(), args[0])
-			if err != nil {
-				return withProjectHint(c.Context(), cn, args[0], err)
-			}
-			return sc.Print(s, func(w io.Writer) {
-				sandboxDetail(w, s, command.NodesOf(c.Context(), cn))
-				waitedRow(c.Context(), w, cn.API, &s)
-			})
-		},
-	}
-}
-
 func sandboxDetail(w io.Writer, s client.Sandbox, nodes command.NodesByID) {
 	command.Row(w, "id", s.ID)
 	command.Row(w, "template", fmt.Sprintf("%s (%s)", s.Template, s.TemplateID))

@@ -30,15 +30,21 @@ func (f *filterFlags) add(c *cobra.Command) {
 }
 
 // list returns the matching sandboxes. state applies without --state, and may be empty.
-func (f *filterFlags) list(ctx context.Context, cn *clientconn.Conn, state string) (_ []client.Sandbox, err error) {
-	options := f.options
+func (f *filterFlags) list(ctx context.Context, cn *clientconn.Conn, state string) ([]client.Sandbox, error) {
+	options, err := f.parse()
+	if err != nil {
+		return nil, err
+	}
 	if len(options.States) == 0 && state != "" {
 		options.States = []string{state}
 	}
-	if options.Metadata, err = command.ParsePairs("metadata filter", f.metadata); err != nil {
-		return nil, err
-	}
 	return listSandboxes(ctx, cn, options)
+}
+
+func (f *filterFlags) parse() (options client.ListSandboxesOptions, err error) {
+	options = f.options
+	options.Metadata, err = command.ParsePairs("metadata filter", f.metadata)
+	return options, err
 }
 
 // selection has the flags of a command that takes sandbox IDs, filters or --all.

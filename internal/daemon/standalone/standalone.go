@@ -32,6 +32,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/server/api"
 	"github.com/cloister-dev/cloister/internal/server/cluster"
 	"github.com/cloister-dev/cloister/internal/server/iam/apikeys"
+	"github.com/cloister-dev/cloister/internal/server/sandboxes"
 	"github.com/cloister-dev/cloister/internal/server/scheduler"
 	"github.com/cloister-dev/cloister/internal/server/templates"
 )
@@ -47,6 +48,7 @@ type Config struct {
 	// Templates fetches the cluster's templates from the server.
 	Templates func(context.Context, *clusterv1.TemplatesRequest) (*clusterv1.TemplatesResponse, error)
 	History   cluster.History
+	Records   sandboxes.RecordReader
 	// Limits are the host's limits. New restricts them to one node without replicas.
 	Limits cluster.Limits
 	Policy scheduler.Policy
@@ -127,7 +129,7 @@ func (a *Node) activate(ctx context.Context, secret []byte) error {
 	st := a.store.with(secret)
 	ctl, err := server.New(ctx, server.Config{
 		Agents: ownNode{own: a.cfg.Own, builds: a.cfg.Unjoined}, Templates: st, Nodes: st, Settings: st, Policies: st, Pins: st,
-		Secrets: st, Keys: st, History: a.cfg.History, Log: a.cfg.Log, DialGuest: a.cfg.Own.DialGuest, SSHServer: a.cfg.SSHServer,
+		Secrets: st, Keys: st, History: a.cfg.History, Records: a.cfg.Records, Log: a.cfg.Log, DialGuest: a.cfg.Own.DialGuest, SSHServer: a.cfg.SSHServer,
 		Limits: a.cfg.Limits, Policy: a.cfg.Policy, UploadDir: filepath.Join(a.cfg.Dir, "uploads"),
 		About: cluster.About{Version: a.cfg.Version, Member: a.cfg.Member},
 	})

@@ -19,14 +19,14 @@ import (
 var resources = map[string]string{
 	"builds": "templates", "files": "templates", "uploads": "templates", "own": "keys", "orphans": "vms", "api-keys": "keys", "access-tokens": "keys",
 	"schedule": "scheduler", "members": "nodes", "servers": "nodes", "slaves": "nodes", "host": "nodes", "certificates": "nodes", "status": "", "teams": "", "openapi.json": "", "whoami": "",
-	"utilization": "nodes", "image-catalog": "images", "default-templates": "templates", "builtin-templates": "templates", "unstable": "usage", "watch": "", "backups": "", "restore": "",
+	"report": "sandboxes", "utilization": "nodes", "image-catalog": "images", "default-templates": "templates", "builtin-templates": "templates", "unstable": "usage", "watch": "", "backups": "", "restore": "",
 }
 
 // actionOf derives a route's action for grants. The resource comes from the start of the path, and the verb from the method and the end of
 // the path.
 func actionOf(pattern string, need rbac.Permissions) rbac.Action {
 	method, path, _ := strings.Cut(pattern, " ")
-	names := slices.DeleteFunc(strings.Split(strings.Replace(path, "/events/webhooks", "/webhooks", 1), "/"), func(part string) bool {
+	names := slices.DeleteFunc(strings.Split(strings.NewReplacer("/events/webhooks", "/webhooks", "/unstable/sandboxes", "/sandboxes").Replace(path), "/"), func(part string) bool {
 		return part == "" || part[0] == '{' || len(part) == 2 && part[0] == 'v'
 	})
 	if len(names) == 0 {

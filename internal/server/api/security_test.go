@@ -65,6 +65,7 @@ var effects = map[effect][]string{
 		"GET /events/sandboxes", "GET /events/sandboxes/{id}", "GET /events/webhooks", "GET /events/webhooks/{id}",
 		"GET /events/webhooks/{id}/deliveries", "GET /events/webhooks/{id}/stats",
 		"POST /templates", // not implemented
+		"GET /v1/sandboxes/{id}/record", "GET /unstable/sandboxes/{id}/record", "GET /v1/report", "GET /v1/report/records", "GET /v1/report/csv",
 		"GET /default-templates", "GET /unstable/teams/{id}/limits", "GET /unstable/teams/{id}/status",
 		"GET /templates/{id}/tags/count", "GET /templates/{id}/tags/exists", "GET /templates/{id}/tags/groups", "GET /templates/{id}/tags/{tag}/assignments",
 	},

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
@@ -44,6 +45,13 @@ func (c *Cluster) Create(ctx context.Context, room *Reservation, msg *agentv1.Cr
 	return box, err
 }
 
+type arrivalKey struct{}
+
+// WithArrival marks the start of a request, from which the records of the sandboxes that it creates measure their wait.
+func WithArrival(ctx context.Context) context.Context {
+	return context.WithValue(ctx, arrivalKey{}, time.Now())
+}
+
 // CreateAt creates a sandbox from what the node already has. It indexes the response immediately, so that the next request finds the
 // sandbox.
 func (c *Cluster) CreateAt(ctx context.Context, room *Reservation, msg *agentv1.CreateRequest) (types.Sandbox, error) {
@@ -59,6 +67,9 @@ func (c *Cluster) CreateAt(ctx context.Context, room *Reservation, msg *agentv1.
 	}
 	msg = proto.CloneOf(msg) // forks share it
 	msg.Reservation = room.ID()
+	if at, ok := ctx.Value(arrivalKey{}).(time.Time); ok {
+		msg.Waited = durationpb.New(time.Since(at))
+	}
 	resp, err := c.callCreate(ctx, agent, msg)
 	room.Release(resp.GetLoad())
 	// A node that restarts has responded to its creates, or canceled them, before it closes its link.

@@ -5,10 +5,12 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"slices"
 	"time"
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
+	"github.com/cloister-dev/cloister/internal/server/sandboxrecord"
 )
 
 // Event is an entry in the cluster's event history.
@@ -27,6 +29,8 @@ type Event struct {
 	Fields   map[string]string
 	// Metadata is the sandbox's, if the event is about one. It must not be modified.
 	Metadata map[string]string
+	// Update, if set, changes the sandbox's record. Queries do not return it.
+	Update *sandboxrecord.Update
 }
 
 // EventQuery selects events, which are always ordered by ID. The zero value selects the newest. With After or Since it selects the oldest
@@ -90,10 +94,13 @@ func (c *Cluster) AppendEvents(ctx context.Context, events []Event) error {
 		if e.SandboxID == "" {
 			continue
 		}
-		box, _ := c.Index.Get(e.SandboxID)
+		box, indexed := c.Index.Get(e.SandboxID)
 		e.Project = cmp.Or(e.Project, box.Project)
 		if e.Metadata == nil && e.Project == box.Project {
 			e.Metadata = box.Metadata
+		}
+		if indexed && e.Sequence == 0 && slices.Contains([]string{"lost", "found", "recovered"}, e.Type) {
+			e.Update = sandboxrecord.NewUpdate(&box, nil)
 		}
 	}
 	return c.History.Append(ctx, events)

@@ -7,6 +7,7 @@ import (
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
+	"github.com/cloister-dev/cloister/internal/server/sandboxrecord"
 )
 
 // KillReason is the reason recorded for a sandbox that a client killed.
@@ -35,9 +36,13 @@ func (c *Cluster) PutKill(ctx context.Context, k types.KillIntent, reason, told 
 		return fmt.Errorf("kill sandbox %s: %w", k.ID, err)
 	}
 	c.Records.SetKill(k.ID, &k)
-	box, _ := c.Index.Get(k.ID) // the tombstone has no metadata
+	box, indexed := c.Index.Get(k.ID) // the tombstone has no metadata
 	c.Tombstone(k.ID, reason)
-	c.Emit(ctx, Event{Type: "kill_wanted", NodeID: k.Node, SandboxID: k.ID, Message: told, Metadata: box.Metadata})
+	e := Event{Type: "kill_wanted", NodeID: k.Node, SandboxID: k.ID, Message: told, Metadata: box.Metadata}
+	if box.State, box.Cause, box.Reason = types.StateDeleted, "", reason; indexed {
+		e.Update = sandboxrecord.NewUpdate(&box, nil)
+	}
+	c.Emit(ctx, e)
 	c.Orphans.Kick()
 	return nil
 }

@@ -7,6 +7,7 @@ import (
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
+	"github.com/cloister-dev/cloister/internal/server/sandboxrecord"
 )
 
 // Size limits of an event. Text may come from a guest, so it is truncated instead of rejected.
@@ -34,6 +35,8 @@ type Event struct {
 	Fields map[string]string
 	// Metadata is the sandbox's. Once one event has stored it, all events of that sandbox return it.
 	Metadata map[string]string
+	// Update, if set, is applied to the sandbox's record. Queries do not return it.
+	Update *sandboxrecord.Update `json:",omitempty"`
 }
 
 // Query selects events. Zero fields do not filter.

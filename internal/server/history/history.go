@@ -49,8 +49,8 @@ type History struct {
 	queue    chan *batch
 	stopped  chan struct{} // closed when Run has returned
 	dropped  atomic.Int64
-	// hasMetadata means that the table sandbox_metadata exists. Only Open sets it.
-	hasMetadata bool
+	// hasMetadata and hasRecords mean that those tables exist. Only Open sets them.
+	hasMetadata, hasRecords bool
 }
 
 // batch is a set of events or usage that is stored atomically. result receives the outcome.
@@ -123,6 +123,10 @@ func (h *History) open(ctx context.Context) error {
 	_, err = h.write.ExecContext(ctx, createMetadataTable)
 	if h.hasMetadata = err == nil; err != nil { // likewise
 		h.cfg.Logger.LogAttrs(ctx, slog.LevelWarn, "events have no sandbox metadata until the next start", slog.Any("err", err))
+	}
+	_, err = h.write.ExecContext(ctx, createRecordTables)
+	if h.hasRecords = err == nil && h.hasMetadata; err != nil { // likewise
+		h.cfg.Logger.LogAttrs(ctx, slog.LevelWarn, "sandboxes leave no records until the next start", slog.Any("err", err))
 	}
 	if err := h.reserve(ctx); err != nil { // a full disk must not prevent opening
 		h.cfg.Logger.LogAttrs(ctx, slog.LevelWarn, "disk space for the history not reserved", slog.Any("err", err))

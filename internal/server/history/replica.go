@@ -96,8 +96,15 @@ func copyTables(ctx context.Context, conn *sql.Conn) error {
 		return err
 	}
 	defer func() { _ = tx.Rollback() }() // does nothing after a commit
-	for _, table := range []string{"events", "sandbox_metadata", "usage", "counted_runs", "log_position"} {
-		if _, err := tx.ExecContext(ctx, "DELETE FROM main."+table+"; INSERT INTO main."+table+" SELECT * FROM other."+table); err != nil { //nolint:gosec // constant names
+	for _, table := range []string{"events", "sandbox_metadata", "usage", "counted_runs", "log_position", "sandbox_records", "sandbox_commands"} {
+		step, exists := "DELETE FROM main."+table, false
+		if err := tx.QueryRowContext(ctx, "SELECT count(*) FROM other.sqlite_schema WHERE name = ?", table).Scan(&exists); err != nil {
+			return err
+		}
+		if exists { // a server of 0.5 has no records
+			step += "; INSERT INTO main." + table + " SELECT * FROM other." + table
+		}
+		if _, err := tx.ExecContext(ctx, step); err != nil {
 			return err
 		}
 	}

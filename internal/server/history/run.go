@@ -92,10 +92,8 @@ func (h *History) insert(ctx context.Context, all []*batch, dropped int64) error
 	}
 	defer func() { _ = stmt.Close() }() // belongs to the transaction, which reports what matters
 	for _, b := range all {
-		for i := range b.events {
-			if err := insertOne(ctx, stmt, &b.events[i]); err != nil {
-				return err
-			}
+		if err := h.insertEvents(ctx, tx, stmt, b.events); err != nil {
+			return err
 		}
 		if err := h.insertMetadata(ctx, tx, b.events); err != nil {
 			return err
@@ -106,7 +104,7 @@ func (h *History) insert(ctx context.Context, all []*batch, dropped int64) error
 	}
 	if dropped > 0 {
 		e := Event{Time: time.Now(), Type: droppedType, Message: fmt.Sprintf("%d events were dropped", dropped)}
-		if err := insertOne(ctx, stmt, &e); err != nil {
+		if _, err := insertOne(ctx, stmt, &e); err != nil {
 			return err
 		}
 	}
@@ -116,21 +114,38 @@ func (h *History) insert(ctx context.Context, all []*batch, dropped int64) error
 	return nil
 }
 
-func insertOne(ctx context.Context, stmt *sql.Stmt, e *Event) error {
+// insertEvents inserts events, and applies the new ones to their sandboxes' records.
+func (h *History) insertEvents(ctx context.Context, tx *sql.Tx, stmt *sql.Stmt, events []Event) error {
+	records := recordWriter{tx: tx}
+	for i := range events {
+		inserted, err := insertOne(ctx, stmt, &events[i])
+		if inserted && events[i].Update != nil && h.hasRecords {
+			err = records.apply(ctx, &events[i])
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return records.flush(ctx)
+}
+
+// insertOne reports false if the history has the event already.
+func insertOne(ctx context.Context, stmt *sql.Stmt, e *Event) (inserted bool, _ error) {
 	var fields sql.NullString
 	if len(e.Fields) > 0 {
 		text, err := json.Marshal(e.Fields)
 		if err != nil {
-			return fmt.Errorf("encode fields: %w", err)
+			return false, fmt.Errorf("encode fields: %w", err)
 		}
 		fields = sql.NullString{String: string(text), Valid: true}
 	}
 	sequence := sql.NullInt64{Int64: e.Sequence, Valid: e.Sequence != 0}
-	_, err := stmt.ExecContext(ctx, e.ID, e.Time.UnixNano(), e.Type, string(e.NodeID), sequence, string(e.SandboxID), e.Message, fields)
+	result, err := stmt.ExecContext(ctx, e.ID, e.Time.UnixNano(), e.Type, string(e.NodeID), sequence, string(e.SandboxID), e.Message, fields)
 	if err != nil {
-		return fmt.Errorf("insert event %s: %w", e.Type, err)
+		return false, fmt.Errorf("insert event %s: %w", e.Type, err)
 	}
-	return nil
+	n, _ := result.RowsAffected() // SQLite always knows
+	return n > 0, nil
 }
 
 func (h *History) pruneAndLog(ctx context.Context) {

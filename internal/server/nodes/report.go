@@ -13,6 +13,7 @@ import (
 	"time"
 	"unicode"
 
+	"github.com/cloister-dev/cloister/internal/core/activity"
 	"github.com/cloister-dev/cloister/internal/core/cputime"
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
@@ -21,6 +22,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/rpc/wire"
 	"github.com/cloister-dev/cloister/internal/server/cluster"
 	"github.com/cloister-dev/cloister/internal/server/migration"
+	"github.com/cloister-dev/cloister/internal/server/sandboxrecord"
 	"github.com/cloister-dev/cloister/internal/server/vms"
 )
 
@@ -259,10 +261,24 @@ func (ns *Manager) applyChanges(ctx context.Context, node types.NodeID, req *nod
 			t.over = append(t.over, migration.Ending{ID: box.ID, Node: node, Killed: change.GetType() == "killed"})
 		}
 		ns.applyChange(change.GetType(), &cluster.Entry{Sandbox: box, Sequence: change.GetSequence(), Epoch: req.GetEpoch()}, now)
-		t.events = append(t.events, changeEvent(change, box, now.UTC()))
+		e := changeEvent(change, box, now.UTC())
+		e.Update = sandboxrecord.NewUpdate(&box, ns.activityOf(change, box.Project))
+		t.events = append(t.events, e)
 	}
 	foreign.log(ctx)
 	return t, nil
+}
+
+// activityOf returns a change's activity, with the text of commands only if the project stores it. Without one, the record is incomplete.
+func (ns *Manager) activityOf(change *nodev1.Change, p types.Project) *activity.Activity {
+	a, err := activity.Parse(change.GetActivity())
+	if err != nil {
+		return nil
+	}
+	if a.Commands != nil && !ns.cluster.Defaults.Of(p).CommandText {
+		a.Commands = a.Commands.WithoutText()
+	}
+	return a
 }
 
 // addRevocations adds the revocation list to resp if the node's version is stale. The node needs it because members dial it directly.

@@ -19,9 +19,10 @@ type DefaultsChange struct {
 	ConvertSaves    *bool
 	CreateWait      *string
 	// BuildEnv cannot be removed.
-	BuildEnv  *string
-	ImageUser *bool
-	ImageMode *string
+	BuildEnv    *string
+	ImageUser   *bool
+	ImageMode   *string
+	CommandText *bool
 	// The periods of the project's retention rules.
 	RetainPaused, RetainSnapshots, RetainTemplates *string
 	Services                                       *[]string
@@ -60,6 +61,7 @@ func (h DefaultsChange) apply(d types.SandboxDefaults, now time.Time) types.Sand
 	assign(&d.CreateWait, h.CreateWait)
 	assign(&d.BuildEnv, h.BuildEnv)
 	assign(&d.ImageUser, h.ImageUser)
+	assign(&d.CommandText, h.CommandText)
 	assign(&d.ImageMode, (*types.ImageMode)(h.ImageMode))
 	if h.Services != nil {
 		list, _ := types.ParseServices(strings.Join(*h.Services, ",")) // CheckDefaults has accepted it

@@ -72,7 +72,7 @@ type CreateRequest struct {
 // Errors: ErrInvalid, ErrNotFound for the template, ErrConflict for a template without an image, ErrExhausted if capacity or quota is
 // lacking, ErrUnavailable if no node responds. The error also matches ErrOutcomeUnknown if a node may have created the sandbox.
 func (c *Manager) Create(ctx context.Context, req CreateRequest) (types.Sandbox, error) {
-	box, err := c.create(ctx, &req)
+	box, err := c.create(cluster.WithArrival(ctx), &req)
 	if errors.Is(err, errdefs.ErrExhausted) && errdefs.CodeOf(err) == "" {
 		err = errdefs.WithCode(errdefs.CodeNoCapacity, err)
 	}
@@ -158,7 +158,7 @@ func (c *Manager) prepare(ctx context.Context, req *CreateRequest) (createSpec, 
 	if err != nil {
 		return createSpec{}, err
 	}
-	msg.Metadata = types.StampOwner(ctx, msg.GetMetadata())
+	msg.Metadata = c.withCommandText(types.ScopeOf(ctx).Project(), types.StampOwner(ctx, msg.GetMetadata()))
 	ask, err := schedulingRequest(template, build, msg)
 	if err != nil {
 		return createSpec{}, err

@@ -96,7 +96,7 @@ func (c *Manager) Fork(ctx context.Context, id types.SandboxID, req ForkRequest)
 	caller := ctx
 	wait, _ := c.ownWait(&h.Sandbox)
 	waitUntil := time.Now().Add(wait)
-	ctx, cancel := context.WithTimeout(ctx, wait+h.Sandbox.Resources.SaveTimeout(c.cluster.Limits.CreateDeadline))
+	ctx, cancel := context.WithTimeout(cluster.WithArrival(ctx), wait+h.Sandbox.Resources.SaveTimeout(c.cluster.Limits.CreateDeadline))
 	defer cancel()
 	saved := forkPrefix + templates.NewBuildID()
 	defer c.saving.begin(saved)()
@@ -107,7 +107,7 @@ func (c *Manager) Fork(ctx context.Context, id types.SandboxID, req ForkRequest)
 	defer c.cluster.Nodes.Reserve(h.Sandbox.NodeID, types.Resources{}, false).Release(nil) // a drain must wait for the checkpoint
 	defer c.removeForkCheckpoint(ctx, h.Sandbox.NodeID, saved)
 	msg := forkMessage(h.Sandbox, point, req.Timeout)
-	msg.Metadata, msg.OwnToken = types.StampOwner(ctx, msg.GetMetadata()), c.ownTokens()
+	msg.Metadata, msg.OwnToken = c.withCommandText(h.Sandbox.Project, types.StampOwner(ctx, msg.GetMetadata())), c.ownTokens()
 	forks := c.startForks(ctx, &forkSpec{source: &h.Sandbox, msg: msg, waitUntil: waitUntil}, &inject, req.Count)
 	if err := cmp.Or(caller.Err(), c.stopError(forks)); err != nil {
 		c.killForks(context.WithoutCancel(ctx), id, forks)

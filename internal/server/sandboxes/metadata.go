@@ -67,7 +67,7 @@ func (c *Manager) lockRunning(ctx context.Context, id types.SandboxID, purpose s
 func checkReservedKeys(metadata map[string]string) error {
 	settable := []string{types.KeyCheckpointEvery, types.KeyCreateWait, types.KeyEngine, keyImage, keyImageMode, keyImageUser, types.KeyMounts, types.KeyName, types.KeyNetwork, cluster.KeyNodeAffinity, cluster.KeyNodeSelector, keySize, cluster.KeySticky, cluster.KeyTolerations}
 	for key := range metadata {
-		stamped := key == types.KeyUser || key == types.KeyWorkshop || key == types.KeyParticipant || key == types.KeySeat
+		stamped := key == types.KeyUser || key == types.KeyWorkshop || key == types.KeyParticipant || key == types.KeySeat || key == types.KeyCommandText
 		if strings.HasPrefix(key, types.LabelPrefix) && !stamped && !slices.Contains(settable, key) {
 			return errdefs.Invalidf("metadata %.80q: unknown key with the reserved prefix; expected one of %s", key, strings.Join(settable, ", "))
 		}

@@ -34,6 +34,7 @@ type Manager struct {
 	networks  *networks.Manager
 	injection *injection.Manager
 	pins      Pins
+	records   RecordReader
 	newPins   pinCounts
 
 	// MoveForResume moves a paused sandbox to a node that can run it: that of room, if it holds any. migration.New sets it.
@@ -63,13 +64,14 @@ type Config struct {
 	Routing   *routing.Router
 	Injection *injection.Manager
 	Pins      Pins
+	Records   RecordReader
 }
 
 // New returns a sandbox manager.
 func New(cfg Config) *Manager {
 	return &Manager{
 		cluster: cfg.Cluster, templates: cfg.Templates, images: cfg.Images, volumes: cfg.Volumes, networks: cfg.Networks, routing: cfg.Routing, pins: cfg.Pins, Expiries: newExpiries(), sweeps: make(chan sweepJob, maxSweeps),
-		interrupted: watchInterrupted(cfg.Cluster.Index), injection: cfg.Injection, wakes: flight.Group[types.SandboxID, types.Route]{Detached: true},
+		interrupted: watchInterrupted(cfg.Cluster.Index), injection: cfg.Injection, records: cfg.Records, wakes: flight.Group[types.SandboxID, types.Route]{Detached: true},
 	}
 }
 

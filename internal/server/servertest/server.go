@@ -84,7 +84,7 @@ func (c *Cluster) Restart(tb testing.TB, change func(*server.Config)) {
 	st := c.Records.Store
 	cfg := server.Config{
 		Store: st, Templates: st, Nodes: st, Settings: st, Policies: st, Pins: st, Secrets: st, Keys: c.Keys(),
-		Agents: c.Agents, History: c.History, Usage: c.History, NetworkRange: netip.MustParsePrefix("10.176.0.0/12"),
+		Agents: c.Agents, History: c.History, Usage: c.History, Records: c.History, NetworkRange: netip.MustParsePrefix("10.176.0.0/12"),
 		Log: slog.New(slog.DiscardHandler), Random: rand.NewPCG(1, 2), UploadDir: c.uploads, Webhooks: webhook.Dir(filepath.Join(c.uploads, "webhooks")),
 		ImageDir: filepath.Join(c.uploads, "images"), Lookup: lookup, Limits: Limits(),
 		About: cluster.About{Version: "test", APIURL: "http://api.test", ProxyURL: "http://proxy.test"},

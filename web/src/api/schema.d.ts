@@ -907,6 +907,57 @@ export interface paths {
         patch?: never;
         trace?: never;
     };
+    "/v1/report": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /** Summarize the records of the matching sandboxes. */
+        get: operations["getReport"];
+        put?: never;
+        post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/report/csv": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /** Export the records of the matching sandboxes as CSV. */
+        get: operations["exportSandboxRecords"];
+        put?: never;
+        post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/report/records": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /** List the records of the matching sandboxes, newest first, without their latest commands. */
+        get: operations["listSandboxRecords"];
+        put?: never;
+        post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
     "/v1/restore": {
         parameters: {
             query?: never;
@@ -1211,6 +1262,26 @@ export interface paths {
          * @description Binary messages carry the data, and may be empty. Each side ends its data with the text message `EOF`, and can still receive. The connection counts as activity, and resumes a sandbox that has auto-resume enabled.
          */
         get: operations["openSandboxPort"];
+        put?: never;
+        post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/sandboxes/{id}/record": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /**
+         * Get the record of a sandbox, also after its end.
+         * @description The commands include their text if the project stores it, and the caller may use sandboxes.
+         */
+        get: operations["getSandboxRecord"];
         put?: never;
         post?: never;
         delete?: never;
@@ -3192,6 +3263,12 @@ export interface components {
             /** @description Defaults to the project that the node has stored. */
             project?: string;
         };
+        /** @description A change that a job's records support. */
+        Advice: {
+            message: string;
+            /** @enum {string} */
+            topic: "memory" | "disk" | "workers" | "cpu" | "egress" | "timeout";
+        };
         /** @description The projects that a node may serve. Set exactly one field. */
         AllowProjects: {
             /** @description Remove the limit. */
@@ -3937,6 +4014,22 @@ export interface components {
             /** @description A display version, such as 12.8. */
             version?: string;
         };
+        /** @description One measurement of a job's sandboxes. */
+        Distribution: {
+            max: number;
+            /** @description duration_seconds, or the name of a field of a record. */
+            name: string;
+            p50: number;
+            p90: number;
+            p99: number;
+            sum: number;
+        };
+        /** @description Something other than a sandbox's own work that may have changed its result. */
+        Disturbance: {
+            /** @enum {string} */
+            kind: "out_of_memory" | "disk_full" | "starved" | "throttled" | "denied" | "frozen" | "lost" | "expired";
+            message: string;
+        };
         /** @description The progress of a drain. */
         Drain: {
             all?: boolean;
@@ -4195,6 +4288,35 @@ export interface components {
              */
             timeout_seconds?: number;
         };
+        /** @description One command of a sandbox. */
+        GuestCommand: {
+            /** @description Absent if it was still running. After a signal, 128 plus the signal's number. */
+            exit_code?: number;
+            seconds: number;
+            /** Format: date-time */
+            started_at: string;
+            /** @description Its first 256 bytes, if the project stores command text and the caller may use sandboxes. */
+            text?: string;
+            timed_out?: boolean;
+        };
+        /** @description What a guest has reported of the commands that clients started. Root in the sandbox can forge it. */
+        GuestCommands: {
+            /**
+             * Format: int64
+             * @description Those with an exit code other than 0, except after a timeout.
+             */
+            failed: number;
+            /** @description The last 100. Only the request for one record returns them. */
+            latest?: components["schemas"]["GuestCommand"][];
+            /** @description Whether the sandbox has run since its guest last reported. */
+            partial?: boolean;
+            /** Format: int64 */
+            running: number;
+            /** Format: int64 */
+            timed_out: number;
+            /** Format: int64 */
+            total: number;
+        };
         /** @description The defaults of every process in a sandbox. */
         GuestSettings: {
             env?: {
@@ -4335,6 +4457,17 @@ export interface components {
             role: "node" | "proxy" | "server";
             /** @description HOST:PORT of each server. */
             servers: string[];
+        };
+        /** @description A sandbox's peak memory and its limit. */
+        MemoryPoint: {
+            disturbed: boolean;
+            id: string;
+            /** Format: int64 */
+            limit_bytes: number;
+            /** Format: int64 */
+            peak_bytes: number;
+            /** Format: date-time */
+            started_at: string;
         };
         /** @description One sample of a sandbox's resource usage. */
         Metric: {
@@ -4583,6 +4716,8 @@ export interface components {
             build_env?: "non-secret" | "all" | "none";
             /** @description The default interval between the recovery points of its sandboxes. */
             checkpoint_every?: string;
+            /** @description The records of new sandboxes store the text of commands. */
+            command_text?: boolean;
             /** @description A request to save memory saves only the files if the sandbox's engine cannot save memory. */
             convert_saves?: boolean;
             /** @description How long a create, fork or resume waits for capacity or quota, such as 45s. At most 1h. Absent for no waiting. */
@@ -4809,6 +4944,49 @@ export interface components {
             /** @description Names, IDs or ROLE/ID. Empty for all members. */
             members?: string[];
         };
+        /** @description A summary of the records of a job's sandboxes. */
+        Report: {
+            /** @description The sandboxes that have not ended. The distributions omit them, and those with incomplete records. */
+            active: number;
+            advice: components["schemas"]["Advice"][];
+            distributions: components["schemas"]["Distribution"][];
+            /** @description The newest 1,000. */
+            disturbed: components["schemas"]["SandboxRecord"][];
+            /** @description The number of sandboxes for each kind of disturbance. */
+            disturbed_by: {
+                [key: string]: number;
+            };
+            disturbed_count: number;
+            /** @description The number of sandboxes for each way to end. */
+            ends: {
+                [key: string]: number;
+            };
+            /** Format: date-time */
+            from?: string;
+            guest_commands: components["schemas"]["GuestCommands"];
+            incomplete: number;
+            /** @description Up to 1,000 sandboxes, oldest first. In a larger job, each is the fullest of a run of neighbors. */
+            memory: components["schemas"]["MemoryPoint"][];
+            /** @description The most sandboxes that existed at once. */
+            peak: number;
+            sandboxes: number;
+            step_seconds: number;
+            /** @description Up to 60 intervals of step_seconds. */
+            timeline: components["schemas"]["ReportStep"][];
+            /** Format: date-time */
+            to?: string;
+        };
+        /** @description An interval of a job. */
+        ReportStep: {
+            /** @description The disturbed ones among them. */
+            disturbed: number;
+            /** @description The most sandboxes that existed at once. */
+            peak: number;
+            /** @description The sandboxes that started in it. */
+            started: number;
+            /** Format: date-time */
+            time: string;
+        };
         /** @description An amount of CPU, memory and disk. */
         Resources: {
             /** Format: int64 */
@@ -5017,6 +5195,68 @@ export interface components {
             cause: string;
             /** @description Why its memory was not saved. */
             message: string;
+        };
+        /** @description A sandbox's whole life. Its node measures everything except guest_commands. Until the sandbox ends, the measurements are those of its latest event. */
+        SandboxRecord: {
+            cpu_seconds: number;
+            /** @description The wait at its own CPU limit. */
+            cpu_throttled_seconds: number;
+            /** @description The wait for a CPU on a busy node. */
+            cpu_waited_seconds: number;
+            /** @description From the create's arrival until the sandbox ran. */
+            create_wait_seconds: number;
+            /**
+             * Format: int64
+             * @description The denials in its egress log.
+             */
+            denied_connections: number;
+            /** @description Up to 8 of their names or addresses. */
+            denied_destinations?: string[];
+            disturbances: components["schemas"]["Disturbance"][];
+            /** @description The type of the event that ended it, such as killed, timed_out, failed or lost. */
+            end?: string;
+            /** Format: date-time */
+            ended_at?: string;
+            engine: string;
+            /**
+             * Format: int64
+             * @description How often the cluster stopped it for a shortage, a quota or a host's shutdown.
+             */
+            freezes: number;
+            frozen_seconds: number;
+            guest_commands: components["schemas"]["GuestCommands"];
+            id: string;
+            /** @description Why measurements are missing. Absent if none is. */
+            incomplete?: string;
+            /** @description Up to 8 of the names that they gave themselves. */
+            killed_processes?: string[];
+            metadata: {
+                [key: string]: string;
+            };
+            /** Format: int64 */
+            moves: number;
+            /** @description Its latest node. */
+            node_id: string;
+            /**
+             * Format: int64
+             * @description Processes that were killed for memory.
+             */
+            oom_kills: number;
+            /** Format: int64 */
+            peak_disk_bytes: number;
+            /** Format: int64 */
+            peak_memory_bytes: number;
+            project: string;
+            reason?: string;
+            /** Format: int64 */
+            recoveries: number;
+            resources: components["schemas"]["Resources"];
+            /** Format: date-time */
+            started_at: string;
+            /** @description Stays failed or lost after a kill. */
+            state: string;
+            template: string;
+            template_id: string;
         };
         /** @description The nodes that could run a sandbox. */
         Schedule: {
@@ -5507,6 +5747,8 @@ export interface components {
             build_env?: "non-secret" | "all" | "none";
             /** @description The interval between the recovery points of its new sandboxes, such as 5m. Empty or off for none. */
             checkpoint_every?: string;
+            /** @description The records of new sandboxes store the text of commands. */
+            command_text?: boolean;
             /** @description A request to save memory saves only the files if the sandbox's engine cannot save memory. Otherwise it is rejected. */
             convert_saves?: boolean;
             /** @description How long a create, fork or resume waits for capacity or quota, such as 45s. At most 1h. Empty or off for no waiting. */
@@ -7929,6 +8171,138 @@ export interface operations {
             404: components["responses"]["NotFound"];
         };
     };
+    getReport: {
+        parameters: {
+            query?: {
+                /** @description Comma-separated states. Default: all. */
+                state?: string;
+                /** @description A key=value filter. Can be repeated. */
+                metadata?: string[];
+                /** @description Template name or ID. */
+                template?: string;
+                /** @description Words that must all occur in the ID, the template name or the metadata. Case-insensitive. */
+                search?: string;
+                /** @description Node ID or name. */
+                node?: string;
+                /** @description Only sandboxes that started at or after this time. */
+                since?: string;
+                /** @description Only sandboxes that started before this time. */
+                until?: string;
+            };
+            header?: {
+                /** @description The project of the request. Default: the key's project, or `default` for root on the server. A user can select any project in which they have a role, and a cluster administrator any project, or `all` to read across projects. With a session cookie, the query parameter `project` has the same effect. */
+                "X-Cloister-Project"?: components["parameters"]["ProjectHeader"];
+            };
+            path?: never;
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description OK */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Report"];
+                };
+            };
+            400: components["responses"]["BadRequest"];
+            401: components["responses"]["Unauthorized"];
+            403: components["responses"]["Forbidden"];
+            503: components["responses"]["ServiceUnavailable"];
+        };
+    };
+    exportSandboxRecords: {
+        parameters: {
+            query?: {
+                /** @description Comma-separated states. Default: all. */
+                state?: string;
+                /** @description A key=value filter. Can be repeated. */
+                metadata?: string[];
+                /** @description Template name or ID. */
+                template?: string;
+                /** @description Words that must all occur in the ID, the template name or the metadata. Case-insensitive. */
+                search?: string;
+                /** @description Node ID or name. */
+                node?: string;
+                /** @description Only sandboxes that started at or after this time. */
+                since?: string;
+                /** @description Only sandboxes that started before this time. */
+                until?: string;
+            };
+            header?: {
+                /** @description The project of the request. Default: the key's project, or `default` for root on the server. A user can select any project in which they have a role, and a cluster administrator any project, or `all` to read across projects. With a session cookie, the query parameter `project` has the same effect. */
+                "X-Cloister-Project"?: components["parameters"]["ProjectHeader"];
+            };
+            path?: never;
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description OK */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "text/csv": string;
+                };
+            };
+            400: components["responses"]["BadRequest"];
+            401: components["responses"]["Unauthorized"];
+            403: components["responses"]["Forbidden"];
+            503: components["responses"]["ServiceUnavailable"];
+        };
+    };
+    listSandboxRecords: {
+        parameters: {
+            query?: {
+                /** @description Comma-separated states. Default: all. */
+                state?: string;
+                /** @description A key=value filter. Can be repeated. */
+                metadata?: string[];
+                /** @description Template name or ID. */
+                template?: string;
+                /** @description Words that must all occur in the ID, the template name or the metadata. Case-insensitive. */
+                search?: string;
+                /** @description Node ID or name. */
+                node?: string;
+                /** @description Only sandboxes that started at or after this time. */
+                since?: string;
+                /** @description Only sandboxes that started before this time. */
+                until?: string;
+                /** @description Maximum number of results. */
+                limit?: number;
+                /** @description The X-Next-Token header of the previous page. */
+                next?: string;
+            };
+            header?: {
+                /** @description The project of the request. Default: the key's project, or `default` for root on the server. A user can select any project in which they have a role, and a cluster administrator any project, or `all` to read across projects. With a session cookie, the query parameter `project` has the same effect. */
+                "X-Cloister-Project"?: components["parameters"]["ProjectHeader"];
+            };
+            path?: never;
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description OK */
+            200: {
+                headers: {
+                    /** @description Token for the next page. Absent on the last page. */
+                    "X-Next-Token"?: string;
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["SandboxRecord"][];
+                };
+            };
+            400: components["responses"]["BadRequest"];
+            401: components["responses"]["Unauthorized"];
+            403: components["responses"]["Forbidden"];
+            503: components["responses"]["ServiceUnavailable"];
+        };
+    };
     getRestore: {
         parameters: {
             query?: never;
@@ -8722,6 +9096,36 @@ export interface operations {
             403: components["responses"]["Forbidden"];
             404: components["responses"]["NotFound"];
             409: components["responses"]["Conflict"];
+            503: components["responses"]["ServiceUnavailable"];
+        };
+    };
+    getSandboxRecord: {
+        parameters: {
+            query?: never;
+            header?: {
+                /** @description The project of the request. Default: the key's project, or `default` for root on the server. A user can select any project in which they have a role, and a cluster administrator any project, or `all` to read across projects. With a session cookie, the query parameter `project` has the same effect. */
+                "X-Cloister-Project"?: components["parameters"]["ProjectHeader"];
+            };
+            path: {
+                /** @description Sandbox ID. */
+                id: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description OK */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["SandboxRecord"];
+                };
+            };
+            401: components["responses"]["Unauthorized"];
+            403: components["responses"]["Forbidden"];
+            404: components["responses"]["NotFound"];
             503: components["responses"]["ServiceUnavailable"];
         };
     };

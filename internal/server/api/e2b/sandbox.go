@@ -47,6 +47,7 @@ func sandboxRoutes(s *server.Server, domain *string) []httpio.Route {
 		{Method: "PUT", Path: "/sandboxes/{id}/paused-retention", Handle: h.setRetention, Permission: rbac.UseProject, Summary: "Set how long a sandbox may stay paused.", Request: httpio.JSONBody[retentionBody]()},
 		{Method: "POST", Path: "/sandboxes/{id}/resume", Handle: h.resume, Permission: rbac.UseProject, Summary: "Resume a paused sandbox (legacy).", Request: httpio.JSONBody[connectBody]()},
 		{Method: "POST", Path: "/sandboxes/{id}/fork", Handle: h.fork, Permission: rbac.UseProject, AlsoRequires: rbac.Action{Verb: "use", Resource: "sandboxes"}, Summary: "Fork a sandbox.", Request: httpio.JSONBody[forkBody]()},
+		{Method: "GET", Path: "/unstable/sandboxes/{id}/record", Handle: h.record, Permission: rbac.ViewProject, Summary: "Get a sandbox's size and times, also after its end."},
 		{Method: "GET", Path: "/sandboxes/{id}/metrics", Handle: h.metrics, Permission: rbac.ViewProject, Summary: "Get a sandbox's metrics.", Params: maximums{"start": httpio.LastSecond, "end": httpio.LastSecond}.params()},
 		{Method: "GET", Path: "/v2/sandboxes/{id}/logs", Handle: h.logs, Permission: rbac.ViewProject, Summary: "Get a sandbox's log.", Params: maximums{"limit": maxLogs, "cursor": httpio.LastSecond * 1000}.params()},
 		{Method: "GET", Path: "/sandboxes/{id}/logs", Handle: h.logsLegacy, Permission: rbac.ViewProject, Summary: "Get a sandbox's log (legacy).", Params: maximums{"limit": maxLogs, "start": httpio.LastSecond * 1000}.params()},

@@ -730,6 +730,7 @@ Project:
     description: The variables that a template retains from a build through E2B's API. Absent in a project from before 0.5, which retains all.
     enum: [non-secret, all, none]
   image_user: Sandboxes that are created from an image name use the image's USER and WORKDIR.
+  command_text: The records of new sandboxes store the text of commands.
   image_mode:
     description: With docker, builds and pulls leave an image unchanged, and apply its USER and WORKDIR. With e2b, the default, they prepare it as E2B does.
     enum: [docker, e2b]
@@ -1178,6 +1179,7 @@ UpdateProject:
     description: The variables that a template retains from a build through E2B's API.
     enum: [non-secret, all, none]
   image_user: Sandboxes that are created from an image name use the image's USER and WORKDIR.
+  command_text: The records of new sandboxes store the text of commands.
   image_mode:
     description: With docker, builds and pulls leave an image unchanged, and apply its USER and WORKDIR. With e2b, the default, they prepare it as E2B does.
     enum: [docker, e2b]
@@ -1397,3 +1399,60 @@ WorkshopScreen:
 WorkshopScreens:
   _: The terminals of a workshop's participants.
   next: Pass it as since in the next request.
+
+SandboxRecord:
+  _: A sandbox's whole life. Its node measures everything except guest_commands. Until the sandbox ends, the measurements are those of its latest event.
+  node_id: Its latest node.
+  state: Stays failed or lost after a kill.
+  end: The type of the event that ended it, such as killed, timed_out, failed or lost.
+  incomplete: Why measurements are missing. Absent if none is.
+  create_wait_seconds: From the create's arrival until the sandbox ran.
+  cpu_waited_seconds: The wait for a CPU on a busy node.
+  cpu_throttled_seconds: The wait at its own CPU limit.
+  oom_kills: Processes that were killed for memory.
+  killed_processes: Up to 8 of the names that they gave themselves.
+  freezes: How often the cluster stopped it for a shortage, a quota or a host's shutdown.
+  denied_connections: The denials in its egress log.
+  denied_destinations: Up to 8 of their names or addresses.
+
+Disturbance:
+  _: Something other than a sandbox's own work that may have changed its result.
+  kind: {enum: [out_of_memory, disk_full, starved, throttled, denied, frozen, lost, expired]}
+
+GuestCommands:
+  _: What a guest has reported of the commands that clients started. Root in the sandbox can forge it.
+  partial: Whether the sandbox has run since its guest last reported.
+  failed: Those with an exit code other than 0, except after a timeout.
+  latest: The last 100. Only the request for one record returns them.
+
+GuestCommand:
+  _: One command of a sandbox.
+  exit_code: Absent if it was still running. After a signal, 128 plus the signal's number.
+  text: Its first 256 bytes, if the project stores command text and the caller may use sandboxes.
+
+Report:
+  _: A summary of the records of a job's sandboxes.
+  active: The sandboxes that have not ended. The distributions omit them, and those with incomplete records.
+  disturbed_by: The number of sandboxes for each kind of disturbance.
+  disturbed: The newest 1,000.
+  ends: The number of sandboxes for each way to end.
+  peak: The most sandboxes that existed at once.
+  timeline: Up to 60 intervals of step_seconds.
+  memory: Up to 1,000 sandboxes, oldest first. In a larger job, each is the fullest of a run of neighbors.
+
+Distribution:
+  _: One measurement of a job's sandboxes.
+  name: duration_seconds, or the name of a field of a record.
+
+Advice:
+  _: A change that a job's records support.
+  topic: {enum: [memory, disk, workers, cpu, egress, timeout]}
+
+ReportStep:
+  _: An interval of a job.
+  started: The sandboxes that started in it.
+  disturbed: The disturbed ones among them.
+  peak: The most sandboxes that existed at once.
+
+MemoryPoint:
+  _: A sandbox's peak memory and its limit.

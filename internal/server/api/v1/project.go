@@ -131,7 +131,7 @@ func (h *projectHandler) update(w http.ResponseWriter, r *http.Request) error {
 	defaults := projects.DefaultsChange{
 		CheckpointEvery: body.CheckpointEvery, Engine: body.Engine, ConvertSaves: body.ConvertSaves,
 		CreateWait: body.CreateWait, BuildEnv: body.BuildEnv, ImageUser: body.ImageUser, ImageMode: body.ImageMode, Services: body.Services,
-		RetainPaused: body.RetainPaused, RetainSnapshots: body.RetainSnapshots, RetainTemplates: body.RetainTemplates,
+		RetainPaused: body.RetainPaused, RetainSnapshots: body.RetainSnapshots, RetainTemplates: body.RetainTemplates, CommandText: body.CommandText,
 	}
 	err := h.projects.CheckDefaults(defaults)
 	if err == nil && (body.Quota != client.QuotaUpdate{} || defaults == projects.DefaultsChange{}) {
@@ -182,7 +182,7 @@ func projectToWire(p projects.Project) client.Project {
 		Quota: quotaToWire(p.Quota), Use: useToWire(p.Use), EgressCeiling: (*client.EgressCeiling)(p.Ceiling), CheckpointEvery: p.Defaults.CheckpointEvery,
 		Services: servicesToWire(p.Defaults.Services),
 		Engine:   p.Defaults.Engine, ConvertSaves: p.Defaults.ConvertSaves, CreateWait: p.Defaults.CreateWait, BuildEnv: p.Defaults.BuildEnv, ImageUser: p.Defaults.ImageUser,
-		ImageMode:    string(p.Defaults.ImageMode),
+		ImageMode: string(p.Defaults.ImageMode), CommandText: p.Defaults.CommandText,
 		RetainPaused: p.Defaults.Retention.Paused.Period, RetainSnapshots: p.Defaults.Retention.Snapshots.Period, RetainTemplates: p.Defaults.Retention.Templates.Period,
 		Sandboxes: p.Sandboxes, Templates: p.Templates, Snapshots: p.Snapshots, Volumes: p.Volumes, Networks: p.Networks, VMs: p.VMs, Images: p.Images, Workshops: p.Workshops, Keys: p.Keys, Users: p.Users,
 	}

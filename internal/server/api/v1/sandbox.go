@@ -2,6 +2,7 @@ package v1
 
 import (
 	"net/http"
+	"net/url"
 	"strconv"
 	"strings"
 	"time"
@@ -35,15 +36,7 @@ func sandboxRoutes(s *server.Server) []httpio.Route {
 		{
 			Method: "GET", Path: "/v1/sandboxes", Handle: h.list, Permission: rbac.ViewProject,
 			ID: "listSandboxes", Summary: "List sandboxes, newest first.",
-			Params: []httpio.Param{
-				httpio.QueryParam[string]("state", "Comma-separated states. Default: all."),
-				httpio.QueryParam[[]string]("metadata", "A key=value filter. Can be repeated."),
-				httpio.QueryParam[string]("template", "Template name or ID."),
-				httpio.QueryParam[string]("search", "Words that must all occur in the ID, the template name or the metadata. Case-insensitive."),
-				httpio.QueryParam[string]("node", "Node ID or name."),
-				httpio.QueryParam[int]("limit", "Maximum number of results.").Between(1, cluster.MaxPage, 100),
-				httpio.QueryParam[string]("next", "The X-Next-Token header of the previous page."),
-			},
+			Params:    append(sandboxFilters(), pageParams()...),
 			Responses: httpio.OK[[]client.Sandbox](), Errors: []int{400},
 			ResponseHeaders: []httpio.Param{
 				httpio.HeaderParam[string](client.NextTokenHeader, "Token for the next page. Absent on the last page."),
@@ -195,20 +188,10 @@ func (h *sandboxHandler) list(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
-	q := sandboxes.ListQuery{Next: values.Get("next"), Template: values.Get("template"), Search: values.Get("search"), Node: values.Get("node")}
-	for name := range strings.SplitSeq(strings.Join(values["state"], ","), ",") {
-		if name != "" {
-			q.States = append(q.States, types.SandboxState(name))
-		}
-	}
-	if q.Metadata, err = parseMetadata(values["metadata"]); err != nil {
-		return err
-	}
-	limit, err := httpio.Int(values, "limit", 1, cluster.MaxPage, 100)
+	q, err := listQuery(values)
 	if err != nil {
 		return err
 	}
-	q.Limit = int(limit)
 	page, err := h.sandboxes.List(r.Context(), q)
 	if err != nil {
 		return err
@@ -218,6 +201,39 @@ func (h *sandboxHandler) list(w http.ResponseWriter, r *http.Request) error {
 	}
 	w.Header().Set(client.TotalHeader, strconv.Itoa(page.Total))
 	return httpio.JSON(w, http.StatusOK, each(page.Sandboxes, h.toWire))
+}
+
+// sandboxFilters and pageParams are the parameters that listQuery parses.
+func sandboxFilters() []httpio.Param {
+	return []httpio.Param{
+		httpio.QueryParam[string]("state", "Comma-separated states. Default: all."),
+		httpio.QueryParam[[]string]("metadata", "A key=value filter. Can be repeated."),
+		httpio.QueryParam[string]("template", "Template name or ID."),
+		httpio.QueryParam[string]("search", "Words that must all occur in the ID, the template name or the metadata. Case-insensitive."),
+		httpio.QueryParam[string]("node", "Node ID or name."),
+	}
+}
+
+func pageParams() []httpio.Param {
+	return []httpio.Param{
+		httpio.QueryParam[int]("limit", "Maximum number of results.").Between(1, cluster.MaxPage, 100),
+		httpio.QueryParam[string]("next", "The X-Next-Token header of the previous page."),
+	}
+}
+
+func listQuery(values url.Values) (q sandboxes.ListQuery, err error) {
+	q = sandboxes.ListQuery{Next: values.Get("next"), Template: values.Get("template"), Search: values.Get("search"), Node: values.Get("node")}
+	for name := range strings.SplitSeq(strings.Join(values["state"], ","), ",") {
+		if name != "" {
+			q.States = append(q.States, types.SandboxState(name))
+		}
+	}
+	if q.Metadata, err = parseMetadata(values["metadata"]); err != nil {
+		return q, err
+	}
+	limit, err := httpio.Int(values, "limit", 1, cluster.MaxPage, 100)
+	q.Limit = int(limit)
+	return q, err
 }
 
 // parseMetadata parses the repeatable parameter metadata=key=value.

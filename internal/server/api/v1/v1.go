@@ -26,7 +26,7 @@ type Audit struct {
 // Routes returns the routes of the API, in the order of the reference.
 func Routes(s *server.Server, a Audit) []httpio.Route {
 	return slices.Concat(
-		statusRoutes(s), sandboxRoutes(s), guestRoutes(s), sandboxAccessRoutes(s), snapshotRoutes(s),
+		statusRoutes(s), sandboxRoutes(s), guestRoutes(s), sandboxAccessRoutes(s), reportRoutes(s), snapshotRoutes(s),
 		templateRoutes(s), pullRoutes(s), builtinRoutes(s), buildRoutes(s), volumeRoutes(s), storageClassRoutes(s), networkRoutes(s), secretRoutes(s),
 		vmRoutes(s), vmAccessRoutes(s), vmGuestRoutes(s), orphanRoutes(s), imageRoutes(s), workshopRoutes(s),
 		eventRoutes(s), webhookRoutes(s),
