@@ -201,8 +201,8 @@ func (sv *saver) readmit(ctx context.Context, in *instance, r journal.Record) er
 	return sv.pools.WithCapacity(func() error {
 		return sv.apply(ctx, in, r, transition{to: types.StateResuming, within: in.saveTimeout(sv.cfg.CreateTimeout)})
 	}, func() bool {
-		l := sv.journal.Totals()
-		return sv.pools.evictOne(ctx, r.NeededToResume(), l.KeptFor(&r))
+		l, stored := sv.journal.Totals(), in.record()
+		return sv.pools.evictOne(ctx, r.NeededToResume(), l.KeptFor(&stored))
 	})
 }
 

@@ -87,7 +87,7 @@ func (r *Record) keepsRoom() bool {
 	return r.Interrupted && !r.Damaged && (r.Inactive() || r.Recoverable())
 }
 
-// KeptFor returns the part of Kept that a sandbox may allocate.
+// KeptFor returns the part of Kept that a sandbox may allocate. r is its stored record, because a rollback changes the cause as it resumes.
 func (l *Totals) KeptFor(r *Record) Amount {
 	switch {
 	case !r.Interrupted:

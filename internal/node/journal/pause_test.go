@@ -103,6 +103,10 @@ func TestRestartKeepsItsRoom(t *testing.T) {
 	if _, err := j.Readmit(t.Context(), waiting.next(types.StateResuming)); !errors.Is(err, errdefs.ErrExhausted) {
 		t.Fatalf("the resume of the other sandbox returned %v", err)
 	}
+	waiting.Cause = types.CauseRestart // a rollback's cause
+	if _, err := j.Readmit(t.Context(), waiting.next(types.StateResuming)); !errors.Is(err, errdefs.ErrExhausted) {
+		t.Fatalf("the rollback of the other sandbox returned %v", err)
+	}
 	if _, err := j.Readmit(t.Context(), restarting.next(types.StateResuming)); err != nil {
 		t.Error(err)
 	}

@@ -199,7 +199,7 @@ func (j *Journal) Readmit(ctx context.Context, r Record) (Record, error) {
 		if old.State != types.StatePaused {
 			return errdefs.Conflictf("sandbox %s is %s, not %s", r.ID, old.State, types.StatePaused)
 		}
-		if why := t.totals.without(t.totals.KeptFor(&r)).shortfall(r.NeededToResume(), t.opt.MaxSandboxes); why != "" {
+		if why := t.totals.without(t.totals.KeptFor(&old)).shortfall(r.NeededToResume(), t.opt.MaxSandboxes); why != "" {
 			return errdefs.Exhaustedf("no capacity to resume sandbox %s: %s", r.ID, why)
 		}
 		old.State = types.StateResuming // only Readmit may make this transition, which follows rejects
