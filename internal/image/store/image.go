@@ -38,6 +38,8 @@ type Image struct {
 	Owners []string `json:"owners,omitempty"`
 	// Damaged means that the local file was found not to match the digest.
 	Damaged bool `json:"-"`
+	// ReplacedAt is when this process last replaced a damaged file, or zero. Whoever opened the file earlier still reads the damage.
+	ReplacedAt time.Time `json:"-"`
 	// Fetched means that the image was imported from another store. Its Layers exist here only if they were also built here.
 	Fetched bool `json:"fetched,omitempty"`
 }

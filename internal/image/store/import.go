@@ -224,13 +224,33 @@ func (im *Import) commit(record *Image) (Image, error) {
 	im.store.recordMu.Lock()
 	defer im.store.recordMu.Unlock()
 	if err := moveSynced(im.dir, to); err != nil {
-		if old, gerr := im.store.Get(context.Background(), im.digest); gerr == nil {
+		switch old, gerr := im.store.Get(context.Background(), im.digest); {
+		case gerr != nil:
+			return Image{}, err
+		case !old.Damaged:
 			return old, nil // it was built meanwhile
+		default:
+			img = old
 		}
-		return Image{}, err
+		if err := im.replaceDamaged(to); err != nil {
+			return Image{}, err
+		}
+		img.Damaged, img.ReplacedAt = false, time.Now()
 	}
 	im.store.catalog.put(img)
 	return img, nil
+}
+
+// replaceDamaged moves the received files into the directory of a damaged image. The image's file comes last, because it has the mark.
+func (im *Import) replaceDamaged(dir string) error {
+	err := durable.Move(filepath.Join(im.dir, chunksFile), filepath.Join(dir, chunksFile))
+	if errors.Is(err, os.ErrNotExist) { // only a chunked image arrives with its list
+		err = os.RemoveAll(filepath.Join(dir, chunksFile))
+	}
+	if err != nil {
+		return err
+	}
+	return durable.Move(filepath.Join(im.dir, rootfsFile), filepath.Join(dir, rootfsFile))
 }
 
 // Close stops the import and retains its data for the next one. After Commit it does nothing.

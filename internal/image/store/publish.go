@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"time"
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/image/erofs"
@@ -73,6 +74,9 @@ func (s *Store) install(ctx context.Context, img Image, dir string) error {
 	defer s.recordMu.Unlock()
 	old, missing := s.Get(ctx, img.Digest)
 	if missing == nil {
+		if old.Damaged {
+			old.ReplacedAt = time.Now()
+		}
 		owners := append(slices.DeleteFunc(old.Owners, img.BelongsTo), img.Owners...)
 		if old.Owners, old.Damaged = owners[max(0, len(owners)-maxOwners):], false; len(old.Pulled) == 0 {
 			old.Pulled = img.Pulled

@@ -19,6 +19,8 @@ const (
 	scrubRound = time.Minute
 	// After each image, Scrub rests scrubRest times as long as it has read.
 	scrubRest = 3
+	// damagedTime, in seconds since 1970, is the modification time that marks a damaged file. Replacing the file clears the mark in every release.
+	damagedTime = 2
 )
 
 // Scrub verifies the images that are due, until ctx is done. In each round, it passes every damaged image to withdraw, and then calls
@@ -92,6 +94,7 @@ func (s *Store) markDamaged(ctx context.Context, digest string, f *os.File, why 
 	if isNew {
 		img.Damaged = true
 		s.catalog.put(img)
+		_ = os.Chtimes(f.Name(), time.Time{}, time.Unix(damagedTime, 0)) // at worst Scrub finds the damage again after a restart
 	}
 	s.recordMu.Unlock()
 	if isNew {

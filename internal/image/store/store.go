@@ -118,8 +118,9 @@ func (s *Store) Get(_ context.Context, digest string) (Image, error) {
 	case img.Digest != digest:
 		return Image{}, fmt.Errorf("read image %s: its record names %s", digest, img.Digest)
 	}
-	known := s.catalog.get(digest)
-	img.Damaged = known != nil && known.Damaged
+	if known := s.catalog.get(digest); known != nil {
+		img.Damaged, img.ReplacedAt = img.Damaged || known.Damaged, known.ReplacedAt
+	}
 	return img, nil
 }
 
@@ -145,6 +146,7 @@ func readRecord(dir string) (Image, error) {
 		return Image{}, fmt.Errorf("%s has %d bytes and mode %s, but its record specifies a regular file of %d bytes", rootfsFile, info.Size(),
 			info.Mode(), img.Bytes)
 	}
+	img.Damaged = info.ModTime().Unix() == damagedTime
 	return img, nil
 }
 

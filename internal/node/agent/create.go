@@ -61,6 +61,7 @@ func (a *Agent) Create(ctx context.Context, req *agentv1.CreateRequest) (*agentv
 	a.metrics.created(path, err, startedAt)
 	if err != nil {
 		a.wakeReconciler() // the image may have lost its last user
+		a.relistIfRejected(ctx, o.pool)
 		a.log.WarnContext(ctx, "sandbox not created", slog.String("op", "create"), slog.String("template_id", string(o.template)),
 			slog.Duration("after", time.Since(startedAt)), slog.Any("err", err))
 		return nil, wire.ToConnectError(err)
@@ -152,7 +153,7 @@ func (cr *creator) join(key string) (f *flight, mine bool) {
 
 // create takes a warm sandbox if there is one, and otherwise starts a new one.
 func (cr *creator) create(ctx context.Context, o *createSpec) (*instance, string, error) {
-	if err := errors.Join(cr.checkNotEvacuating(), cr.guests.canMount(ctx, o.volumes), cr.address(o)); err != nil {
+	if err := errors.Join(cr.checkNotEvacuating(), cr.checkNewFrom(ctx, o.pool.Digest), cr.guests.canMount(ctx, o.volumes), cr.address(o)); err != nil {
 		return nil, "", err
 	}
 	usesWarm := cr.canUseWarm(o)
@@ -189,6 +190,9 @@ func (cr *creator) assign(ctx context.Context, in *instance, o *createSpec) erro
 		return errdefs.Unavailablef("sandbox %s has stopped", in.id)
 	}
 	r := in.record()
+	if err := cr.checkWarmImage(ctx, &r); err != nil {
+		return err
+	}
 	o.fill(&r)
 	r.Warm, r.Network.Aliased = false, cr.guests.aliases(&r)
 	if err := cr.put(ctx, in, r); err != nil {

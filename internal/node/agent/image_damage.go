@@ -3,9 +3,16 @@ package agent
 import (
 	"context"
 	"log/slog"
+	"time"
 
+	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
+	"github.com/cloister-dev/cloister/internal/lib/retry"
+	"github.com/cloister-dev/cloister/internal/node/journal"
 )
+
+// relistDelay lets the server's next creates bring sources for a good copy of the image.
+const relistDelay = 10 * time.Second
 
 // imageUpkeep maintains the image store.
 type imageUpkeep interface {
@@ -35,4 +42,50 @@ func (a *Agent) scrubImages(ctx context.Context) {
 			a.wakeReporters()
 		}
 	})
+}
+
+func (rg *registry) isDamaged(ctx context.Context, digest string) bool {
+	im, _ := rg.images.Get(ctx, digest) // a start reports a missing image
+	return im.Damaged
+}
+
+// checkNewFrom rejects a new sandbox from a damaged image. After its ErrNotFound, the server tries other nodes, and sends sources for a good
+// copy with the next create.
+func (rg *registry) checkNewFrom(ctx context.Context, digest string) error {
+	if !rg.isDamaged(ctx, digest) {
+		return nil
+	}
+	return errdefs.NotFoundf("image %s is damaged on node %s: build or pull its template again", digest, rg.node)
+}
+
+// relistIfRejected registers the node again some time after checkNewFrom has rejected a create from a checkpoint. The server takes that error
+// for a missing checkpoint, although it is intact and may be the only copy.
+func (a *Agent) relistIfRejected(ctx context.Context, k poolKey) {
+	if k.Checkpoint == "" || !a.isDamaged(ctx, k.Digest) {
+		return
+	}
+	a.tasks.run(func(ctx context.Context) {
+		if retry.Wait(ctx, relistDelay) {
+			a.withdrawals.Add(1)
+			a.wakeReporters()
+		}
+	})
+}
+
+// checkImage returns ErrConflict if a sandbox's image is damaged. A pause that no user asked for ends anyway, because the sandbox would have
+// continued without it.
+func (rg *registry) checkImage(ctx context.Context, r *journal.Record) error {
+	if r.Interrupted || r.Cause.Temporary() || !rg.isDamaged(ctx, r.ImageDigest) {
+		return nil
+	}
+	return errdefs.Conflictf("the image of sandbox %s is damaged: build or pull the same image again; a paused sandbox can also accept corrupt files "+
+		"with `cloister sandbox resume --allow-damaged %[1]s`", r.ID)
+}
+
+// checkWarmImage rejects a warm sandbox that has opened its image before a good copy replaced it.
+func (rg *registry) checkWarmImage(ctx context.Context, r *journal.Record) error {
+	if im, _ := rg.images.Get(ctx, r.ImageDigest); r.StartedAt.Before(im.ReplacedAt) {
+		return errdefs.Unavailablef("sandbox %s was prestarted from a damaged image", r.ID)
+	}
+	return nil
 }

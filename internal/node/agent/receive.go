@@ -145,7 +145,7 @@ func (mv *mover) receive(ctx context.Context, in *instance, from transfer.Source
 func (mv *mover) fetchFor(ctx context.Context, r *journal.Record, from transfer.Sources) (moved int64, err error) {
 	mv.artifacts.Holds.Hold(r.ImageDigest) // waits for an eviction that has not seen the sandbox
 	defer mv.artifacts.Holds.Release(r.ImageDigest)
-	if _, err := mv.images.Path(r.ImageDigest); err != nil {
+	if im, err := mv.images.Get(ctx, r.ImageDigest); err != nil || im.Damaged {
 		if moved, err = mv.artifacts.Transfers.Image(ctx, r.ImageDigest, "", from); err != nil {
 			return moved, err
 		}

@@ -44,7 +44,9 @@ func (a *reporter) register(ctx context.Context) (*registration, error) {
 		req.Engines = append(req.Engines, &nodev1.Engine{Name: e.Name, Version: e.Version, Capabilities: e.Capabilities})
 	}
 	for _, im := range ims {
-		req.ImageDigests = append(req.ImageDigests, im.Digest)
+		if !a.isDamaged(ctx, im.Digest) {
+			req.ImageDigests = append(req.ImageDigests, im.Digest)
+		}
 	}
 	for _, m := range a.saves.List() {
 		if !m.Pause {

@@ -83,7 +83,7 @@ func (sv *saver) resume(ctx context.Context, in *instance, w *resumeSpec) (resum
 	case r.Guarded && !w.permitted:
 		return false, errGuarded(&r)
 	}
-	if err := sv.checkDamage(r); err != nil && !w.allowDamaged {
+	if err := errors.Join(sv.checkDamage(r), sv.checkImage(ctx, &r)); err != nil && !w.allowDamaged {
 		return false, err
 	}
 	if last := in.lastResume(); last.number != before && last.err != nil {

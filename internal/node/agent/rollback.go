@@ -67,6 +67,9 @@ func (sv *saver) rollback(ctx context.Context, in *instance, id string, permitte
 	case r.Guarded && !permitted:
 		return errGuarded(&r)
 	}
+	if err := sv.checkImage(ctx, new(in.record())); err != nil {
+		return err
+	}
 	release, err := sv.admitRestore(spec)
 	defer release()
 	if err != nil {

@@ -102,7 +102,7 @@ func (t *Tracker) ObserveGarbage() []reconcile.GarbageState {
 	return out
 }
 
-// FetchMissing fetches the image or checkpoint that a create needs and the node lacks. checkpointID may be empty.
+// FetchMissing fetches the image or checkpoint that a create needs and the node lacks, or a damaged image. checkpointID may be empty.
 func (t *Tracker) FetchMissing(ctx context.Context, template types.TemplateID, digest, checkpointID string, from transfer.Sources) error {
 	if from.None() {
 		return nil
@@ -114,7 +114,7 @@ func (t *Tracker) FetchMissing(ctx context.Context, template types.TemplateID, d
 		}
 		template = "" // the checkpoint needs the image
 	}
-	if _, err := t.cfg.Images.Path(digest); !errors.Is(err, errdefs.ErrNotFound) {
+	if im, err := t.cfg.Images.Get(ctx, digest); !errors.Is(err, errdefs.ErrNotFound) && !im.Damaged {
 		return err
 	}
 	_, err := t.Transfers.Image(ctx, digest, template, from)

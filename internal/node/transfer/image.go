@@ -20,7 +20,7 @@ func (t *Transfers) Image(ctx context.Context, digest string, template types.Tem
 	t.cfg.Holds.Hold(digest)
 	defer t.cfg.Holds.Release(digest)
 	im, err := t.cfg.Images.Get(ctx, digest)
-	if isNotFound(err) {
+	if isNotFound(err) || im.Damaged {
 		moved, err = t.once(ctx, "image "+digest, func(ctx context.Context) (int64, error) {
 			moved, err := t.getImage(ctx, digest, from, true)
 			if errors.Is(err, errdefs.ErrConflict) { // an earlier partial download or the seed was corrupt; the data has been discarded
@@ -46,7 +46,7 @@ func (t *Transfers) Image(ctx context.Context, digest string, template types.Tem
 // getImage downloads an image from the first source that has it. With reuse, it downloads only what a related local image lacks.
 func (t *Transfers) getImage(ctx context.Context, digest string, from Sources, reuse bool) (moved int64, err error) {
 	startedAt := time.Now()
-	if _, err := t.cfg.Images.Get(ctx, digest); err == nil {
+	if local, err := t.cfg.Images.Get(ctx, digest); err == nil && !local.Damaged {
 		return 0, nil // fetched concurrently
 	}
 	im, err := t.cfg.Images.Import(ctx, digest)
