@@ -60,7 +60,13 @@ func (d bootstrap) run(ctx context.Context) error {
 		return nil
 	}
 	d.notify(Event{Step: "testing a sandbox", Fraction: 1})
-	if err := d.testSandbox(ctx, &ready); err != nil {
+	if err = d.testSandbox(ctx, &ready); errors.Is(err, cluster.ErrTemplateMissing) { // the node has just found the image damaged
+		if err := d.ensureTemplate(ctx, d.server.Templates); err != nil {
+			return d.startWithoutTemplate(ctx, &ready, err)
+		}
+		err = d.testSandbox(ctx, &ready)
+	}
+	if err != nil {
 		if !d.isShared(ctx) {
 			return d.node.host.explain(ctx, err)
 		}
@@ -84,12 +90,20 @@ func (d bootstrap) startWithoutTemplate(ctx context.Context, ready *Ready, why e
 		return why
 	}
 	d.logTemplateMissing(ctx, why)
-	ready.NoTemplate = why.Error()
+	ready.NoTemplate, ready.Unusable = why.Error(), d.cfg.TrySandbox && d.lacksTemplates(ctx)
 	d.reportReady(ctx, ready)
 	if !sleepUntil(ctx, time.Now().Add(templateRetryDelay)) {
 		return ctx.Err()
 	}
 	return d.prepareTemplate(ctx)
+}
+
+// lacksTemplates reports whether no project has a template or a snapshot with a finished build.
+func (d bootstrap) lacksTemplates(ctx context.Context) bool {
+	all, err := d.server.Templates.OwnTemplates(types.InCluster(ctx))
+	return err == nil && !slices.ContainsFunc(all, func(t types.Template) bool {
+		return slices.ContainsFunc(t.Builds, func(b types.Build) bool { return b.State == types.BuildReady })
+	})
 }
 
 func (d bootstrap) logTemplateMissing(ctx context.Context, why error) {

@@ -42,6 +42,8 @@ type Ready struct {
 	Untried bool `json:"untried,omitempty"`
 	// NoTemplate is the reason why the default template is missing. The server retries the build.
 	NoTemplate string `json:"no_template,omitempty"`
+	// Unusable is true if try-sandbox is enabled and no other template is ready either.
+	Unusable bool `json:"unusable,omitempty"`
 	// AddingToolsTo names the default template while a build adds Node.js and compilers to it.
 	AddingToolsTo string `json:"adding_tools_to,omitempty"`
 	// Servers is the number of servers if this host is one of several. NoLeader means that they have not elected a leader yet.

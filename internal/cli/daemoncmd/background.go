@@ -27,12 +27,16 @@ type background struct {
 	install, noService bool
 	// args are the command's arguments other than settings.
 	args []string
+	// onReady, if set, receives the result of the start.
+	onReady func(*daemon.Ready)
 }
 
 // invocation is the command line and the additional environment of a daemon.
 type invocation struct {
 	Args    []string `json:"args"`
 	Environ []string `json:"environ"`
+	// onReady is that of background.
+	onReady func(*daemon.Ready)
 }
 
 // invocation passes secrets in the environment, which other users cannot read.
@@ -60,6 +64,7 @@ func (dc commands) startBackground(ctx context.Context, s *settings, b backgroun
 	if err != nil {
 		return err
 	}
+	in.onReady = b.onReady
 	if s.at.Unit == config.MainUnit {
 		for _, ignored := range (config.Host{}).IgnoredVariables() {
 			_, _ = fmt.Fprintf(dc.Err, "warning: %s: %s\n", config.VariablesFile, ignored)
@@ -108,7 +113,7 @@ func (dc commands) startDetached(ctx context.Context, dataDir string, in invocat
 	}
 	_ = theirs.Close() // the daemon has its own copy
 	defer context.AfterFunc(ctx, func() { _ = cmd.Process.Signal(syscall.SIGTERM) })()
-	if dc.follow(events) {
+	if dc.follow(events, in.onReady) {
 		return cmd.Process.Release()
 	}
 	err = cmd.Wait()

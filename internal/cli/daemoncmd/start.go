@@ -105,9 +105,23 @@ func (dc commands) start(c *cobra.Command, f *startFlags, s *settings, roles fun
 		}
 	}
 	if f.detach {
-		return dc.startBackground(ctx, s, background{install: f.service || f.envFile != "", noService: f.noService})
+		return dc.detach(c, f, s)
 	}
 	return dc.startForeground(c, s, r, f.events)
+}
+
+// detach starts the daemon in the background. Only `up` fails without a template: the installer and a restore use `run`, and add the templates
+// later.
+func (dc commands) detach(c *cobra.Command, f *startFlags, s *settings) error {
+	unusable := false
+	err := dc.startBackground(c.Context(), s, background{
+		install: f.service || f.envFile != "", noService: f.noService, onReady: func(r *daemon.Ready) { unusable = r.Unusable },
+	})
+	if err != nil || !unusable || c.Name() != "up" {
+		return err
+	}
+	return &command.StateError{Err: errors.New("the daemon is running, but has no template: correct base-sources, or import a bundle; " +
+		"pass --try-sandbox=false to accept such a start")}
 }
 
 // needRoot fails early if the roles require root and the process is not root.
@@ -191,7 +205,7 @@ func (dc commands) showStart(show *command.Progress) func(daemon.Event) {
 }
 
 // follow prints the daemon's start events. It reports whether the daemon became ready, or is waiting for other hosts.
-func (dc commands) follow(events io.Reader) bool {
+func (dc commands) follow(events io.Reader, onReady func(*daemon.Ready)) bool {
 	progress := command.NewProgress(dc.Err)
 	defer progress.End()
 	show, received := dc.showStart(progress), make(chan daemon.Event)
@@ -212,6 +226,9 @@ func (dc commands) follow(events io.Reader) bool {
 	for {
 		select {
 		case e, open := <-received:
+			if e.Ready != nil && onReady != nil {
+				onReady(e.Ready)
+			}
 			if show(e); !open || isLast(e) {
 				return open
 			}

@@ -117,7 +117,7 @@ func (dc commands) handOver(ctx context.Context, l net.Listener, in invocation) 
 	defer func() { _ = conn.Close() }()
 	defer context.AfterFunc(ctx, func() { _ = conn.Close() })()
 	if json.NewEncoder(conn).Encode(in) == nil {
-		dc.follow(conn) // systemctl reports the result
+		dc.follow(conn, in.onReady) // systemctl reports the result
 	}
 	return true
 }

@@ -18,6 +18,8 @@ func (dc commands) upCommand() *cobra.Command {
 			"The first start creates the admin key and builds the default template. Every start finishes by\n" +
 			"running a command in a test sandbox. Sandboxes keep running when the daemon stops, and the next\n" +
 			"start adopts them.\n\n" +
+			"If no template exists and the build fails, a background start exits with code 6, unless try-sandbox\n" +
+			"is false. The daemon keeps running, and retries the build.\n\n" +
 			"To add hosts, run `cloister token create` here and `cloister join` there.\n\n" +
 			"Without flags, a background start reuses the settings of the last start. If a systemd service is\n" +
 			"enabled, it starts that service.",
