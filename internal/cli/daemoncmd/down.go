@@ -105,9 +105,23 @@ func (dc commands) purge(ctx context.Context, s *settings, wait time.Duration) e
 	if err := maintenance.Purge(ctx, s.Config, daemon.Options{Version: dc.Version, LogTo: dc.Err}); err != nil {
 		return err
 	}
-	_, _ = fmt.Fprintf(dc.Err, "removed everything in %s\n", s.DataDir)
+	dc.reportPurged(s.DataDir)
 	dc.reportInstalled(s)
 	return nil
+}
+
+// reportPurged names the entries of the data directory that a purge leaves.
+func (dc commands) reportPurged(dir string) {
+	kept, _ := os.ReadDir(dir) // the purge removes an empty directory
+	if len(kept) == 0 {
+		_, _ = fmt.Fprintf(dc.Err, "removed everything in %s\n", dir)
+		return
+	}
+	names := make([]string, len(kept))
+	for i, e := range kept {
+		names[i] = e.Name()
+	}
+	dc.Notes("removed Cloister's files in " + dir + ", and kept the others: " + strings.Join(names, ", "))
 }
 
 // reportInstalled names the files outside the data directory that a purge leaves.
