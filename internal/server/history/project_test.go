@@ -65,3 +65,33 @@ func TestQueryByProjectUsesIndex(t *testing.T) {
 		t.Errorf("plan: %s", plan)
 	}
 }
+
+func TestProjectOmitsEventsOfItsNamesake(t *testing.T) {
+	h := open(t, Config{})
+	start(t, h)
+	about := func(kind, name string) Event { return Event{Type: kind, Fields: map[string]string{"name": name}} }
+	if err := h.Append(t.Context(), []Event{
+		about("project_created", "course"),
+		{Type: "a", Project: "course"},
+		{Type: "a", Project: "lab"},
+		about("project_deleted", "course"),
+		about("project_created", "course"),
+		{Type: "a", Project: "course"},
+	}); err != nil {
+		t.Fatal(err)
+	}
+	scope := func(p types.Project) types.Scope { return types.ScopeOf(types.InProject(t.Context(), p)) }
+	for _, tt := range []struct {
+		q    Query
+		want []int64
+	}{
+		{Query{Type: "a"}, []int64{2, 3, 6}},
+		{Query{Scope: scope("course")}, []int64{6}},
+		{Query{Scope: scope("course"), After: 1}, []int64{6}},
+		{Query{Scope: scope("lab")}, []int64{3}},
+	} {
+		if got, err := h.Query(t.Context(), tt.q); err != nil || !cmp.Equal(ids(got), tt.want) {
+			t.Errorf("%+v: %v, %v; want %v", tt.q, ids(got), err, tt.want)
+		}
+	}
+}

@@ -41,6 +41,9 @@ func (h *History) Query(ctx context.Context, q Query) ([]Event, error) {
 	return out, nil
 }
 
+// selectProjectStart selects the event that separates a project from a deleted one of the same name. Retention deletes the older events first.
+const selectProjectStart = "SELECT coalesce(max(id), 0) FROM events WHERE type = 'project_deleted' AND json_extract(fields, '$.name') = ?"
+
 // selectEvents returns the statement for q and its arguments.
 func selectEvents(q Query) (text string, args []any) {
 	var where []string
@@ -51,6 +54,7 @@ func selectEvents(q Query) (text string, args []any) {
 	switch project := q.Scope.Project(); {
 	case project != "":
 		add(projectOf+" = ?", string(project))
+		add("id > ("+selectProjectStart+")", string(project))
 	case q.Scope.SingleProject():
 		where = append(where, projectOf+" IS NULL")
 	}
