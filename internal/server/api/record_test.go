@@ -11,6 +11,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 
@@ -190,6 +191,26 @@ func TestAuditVisibility(t *testing.T) {
 	}
 	if r := decode[client.AuditReport](t, admin.do("GET", "/v1/audit/verify", "")); r.Found != 0 || r.Last != 5 {
 		t.Errorf("%+v", r)
+	}
+}
+
+func TestProjectOmitsRecordsOfItsNamesake(t *testing.T) {
+	c := servertest.NewCluster(t, nil)
+	admin := &caller{handler: audited(t, c), key: c.Key(t)}
+	admin.do("POST", "/v1/projects", `{"name":"course"}`)
+	admin.do("DELETE", "/v1/sandboxes/none", "", client.ProjectHeader, "course")
+	yesterday := types.Usage{Project: "course", Since: time.Now().Add(-types.UsageDay), Made: 1}
+	if err := c.History.AddUsage(t.Context(), types.UsageBatch{Usage: []types.Usage{yesterday}}); err != nil {
+		t.Fatal(err)
+	}
+	admin.do("DELETE", "/v1/projects/course", "")
+	admin.do("POST", "/v1/projects", `{"name":"course"}`)
+	for path, old := range map[string]string{"/v1/audit": "DELETE /v1/sandboxes", "/v1/usage": "course"} {
+		for project, want := range map[string]bool{"course": false, "all": true} {
+			if w := admin.do("GET", path, "", client.ProjectHeader, project); w.Code != http.StatusOK || strings.Contains(w.Body.String(), old) != want {
+				t.Errorf("%s in %s: %d %s", path, project, w.Code, w.Body)
+			}
+		}
 	}
 }
 

@@ -135,6 +135,22 @@ func (ps *Manager) Check(ctx context.Context, p types.Project) error {
 	return err
 }
 
+// LimitSince returns since, or the creation of the scope's project if that is later. Earlier records belong to a deleted project of the same
+// name.
+func (ps *Manager) LimitSince(ctx context.Context, scope types.Scope, since time.Time) (time.Time, error) {
+	if scope.Project() == "" || ps.records == nil {
+		return since, nil
+	}
+	record, err := ps.records.Project(ctx, scope.Project())
+	if err != nil && !errors.Is(err, errdefs.ErrNotFound) {
+		return since, err
+	}
+	if record.CreatedAt.After(since) {
+		return record.CreatedAt, nil
+	}
+	return since, nil
+}
+
 // List returns all projects: "default" first, then the others sorted by name.
 func (ps *Manager) List(ctx context.Context) ([]Project, error) {
 	if err := ps.requireServer(); err != nil {

@@ -129,6 +129,10 @@ func (ps *Manager) Usage(ctx context.Context, span time.Duration, since, until t
 	if since.IsZero() {
 		since = until.Add(-30 * types.UsageDay)
 	}
+	since, err := ps.LimitSince(ctx, types.ScopeOf(ctx), since)
+	if err != nil {
+		return nil, err
+	}
 	out, err := ps.usage.Usage(ctx, types.UsageQuery{Scope: types.ScopeOf(ctx), Span: span, Since: since.Truncate(span), Until: until, Limit: maxUsage + 1})
 	if err != nil {
 		return nil, fmt.Errorf("read the usage of projects: %w", err)

@@ -13,15 +13,17 @@ import (
 	"github.com/cloister-dev/cloister/internal/server/api/httpio"
 	"github.com/cloister-dev/cloister/internal/server/audit"
 	"github.com/cloister-dev/cloister/internal/server/iam/rbac"
+	"github.com/cloister-dev/cloister/internal/server/projects"
 )
 
 // auditHandler serves the audit log.
 type auditHandler struct {
-	audit Audit
+	audit    Audit
+	projects *projects.Manager
 }
 
-func auditRoutes(a Audit) []httpio.Route {
-	h := &auditHandler{audit: a}
+func auditRoutes(a Audit, ps *projects.Manager) []httpio.Route {
+	h := &auditHandler{audit: a, projects: ps}
 	return httpio.Group("Audit log", []httpio.Route{
 		{
 			Method: "GET", Path: "/v1/audit", Handle: h.list, Permission: rbac.AdminProject,
@@ -74,6 +76,9 @@ func (h *auditHandler) list(w http.ResponseWriter, r *http.Request) error {
 		q.Scope = types.Scope{}
 	}
 	if q.Since, err = httpio.Time(values, "since"); err != nil {
+		return err
+	}
+	if q.Since, err = h.projects.LimitSince(r.Context(), q.Scope, q.Since); err != nil {
 		return err
 	}
 	if q.Until, err = httpio.Time(values, "until"); err != nil {

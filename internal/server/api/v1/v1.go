@@ -30,7 +30,7 @@ func Routes(s *server.Server, a Audit) []httpio.Route {
 		templateRoutes(s), pullRoutes(s), builtinRoutes(s), buildRoutes(s), volumeRoutes(s), storageClassRoutes(s), networkRoutes(s), secretRoutes(s),
 		vmRoutes(s), vmAccessRoutes(s), vmGuestRoutes(s), orphanRoutes(s), imageRoutes(s), workshopRoutes(s),
 		eventRoutes(s), webhookRoutes(s),
-		projectRoutes(s), keyRoutes(s), userRoutes(s), sessionRoutes(s), accountRoutes(s), auditRoutes(a),
+		projectRoutes(s), keyRoutes(s), userRoutes(s), sessionRoutes(s), accountRoutes(s), auditRoutes(a, s.Projects),
 		serverRoutes(s), nodeRoutes(s), proxyRoutes(s), schedulerRoutes(s), memberRoutes(s), certificateRoutes(s), backupRoutes(s),
 	)
 }
