@@ -147,6 +147,12 @@ func FuzzFormBytes(f *testing.F) {
 	})
 }
 
+func TestFileNameHasOnlyUpperCaseEscapes(t *testing.T) {
+	if _, name := disposition(`form-data; name="file"; filename="a%0a%0d%0A"`); name != "a%0a%0d\n" {
+		t.Errorf("got %q", name)
+	}
+}
+
 func FuzzDisposition(f *testing.F) {
 	f.Add(`form-data; name="file"; filename="/a/b%22.txt"`)
 	f.Fuzz(func(t *testing.T, header string) {

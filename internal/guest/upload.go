@@ -181,13 +181,13 @@ func (u *upload) parts(form *formReader) error {
 }
 
 // disposition returns the name of a form part and its full filename, including directories. Browsers and similar clients escape only three
-// characters.
+// characters, in upper case. They do not escape the percent sign.
 func disposition(header string) (name, filename string) {
 	kind, params, err := mime.ParseMediaType(header)
 	if err != nil || kind != "form-data" {
 		return "", ""
 	}
-	unescape := strings.NewReplacer("%22", `"`, "%0D", "\r", "%0A", "\n", "%0d", "\r", "%0a", "\n")
+	unescape := strings.NewReplacer("%22", `"`, "%0D", "\r", "%0A", "\n")
 	return params["name"], unescape.Replace(params["filename"])
 }
 
