@@ -32,6 +32,9 @@ func TestNodeDrainAndRemove(t *testing.T) {
 	if out := w.must("node", "drain", "aaaaaa", "--dry-run"); !strings.Contains(out, w.id) || !strings.Contains(w.must("node", "show", "aaaaaa"), "ready, since") {
 		t.Errorf("a dry run must list the sandbox and leave the node ready: %s", out)
 	}
+	if r := w.do("node", "drain", "aaaaaa", "--dry-run"); !strings.Contains(r.err, "may not fit together") {
+		t.Errorf("a dry run must name what it does not check: %+v", r)
+	}
 	if out := w.must("node", "drain", "bbbbbb", "--dry-run"); strings.Contains(out, w.id) {
 		t.Errorf("the dry run for another node lists the sandbox: %s", out)
 	}

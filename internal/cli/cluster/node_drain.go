@@ -40,7 +40,7 @@ func (nc nodeCommands) nodeDrain() *cobra.Command {
 		ValidArgsFunction: nc.Complete(1, nodeNames),
 		RunE: func(c *cobra.Command, args []string) error {
 			if dryRun {
-				return sandboxes.DrainList(c.Context(), nc.App, args[0], d)
+				return nc.planDrain(c.Context(), args[0], d)
 			}
 			if d.Force && !c.Flags().Changed("timeout") {
 				timeout = 0
@@ -56,6 +56,15 @@ func (nc nodeCommands) nodeDrain() *cobra.Command {
 	c.Flags().BoolVar(&dryRun, "dry-run", false, "only list what would move and what would stay")
 	c.Flags().StringVar(&d.Reason, "reason", "", "reason `TEXT`, shown by 'node show'")
 	return c
+}
+
+func (nc nodeCommands) planDrain(ctx context.Context, node string, d client.DrainNodeRequest) error {
+	if err := sandboxes.DrainList(ctx, nc.App, node, d); err != nil {
+		return err
+	}
+	nc.Notes("note: each move was checked alone, so the moves may not fit together; a move also fails if its target cannot reach the storage, " +
+		"or if its sandbox holds a lock")
+	return nil
 }
 
 // drainNode starts a drain and shows its progress until it finishes.
