@@ -35,6 +35,7 @@ test('fixes a Dockerfile, streams the build log, cancels and rebuilds', async ({
   const build = dialog.getByRole('button', { name: 'Build', exact: true })
   const text = dialog.getByLabel('Dockerfile', { exact: true })
   await dialog.getByLabel('Name').fill('greeter')
+  await expect(dialog).toContainText('omits symbolic links')
   await dialog.getByLabel('Build context').setInputFiles(test.info().outputPath('my app'))
   await dialog.getByLabel('Base template').selectOption('base')
   await dialog.getByLabel('Build arguments').fill('WHO=ada')

@@ -21,7 +21,8 @@ export const templates = {
   imageHint: 'e.g. registry.example.org/tools:1',
   sources: { dockerfile: 'Dockerfile', image: 'Container image' },
   directory: 'Build context',
-  directoryHint: 'Needed for COPY. Only the files that the Dockerfile copies are uploaded.',
+  directoryHint:
+    'Needed for COPY. Only the files that the Dockerfile copies are uploaded. The browser omits symbolic links and empty directories, and all files get the mode 755. To retain links and modes, use the CLI.',
   dockerfile: 'Dockerfile',
   fromFile: 'Load from file',
   base: 'Base template',
