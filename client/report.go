@@ -11,7 +11,8 @@ type Report struct {
 	Sandboxes  int `json:"sandboxes"`
 	Active     int `json:"active"`
 	Incomplete int `json:"incomplete"`
-	// DisturbedCount counts the disturbed sandboxes, and Disturbed has the newest 1,000. DisturbedBy counts them by [Disturbance.Kind].
+	// DisturbedCount counts the disturbed sandboxes, and DisturbedBy by [Disturbance.Kind]. Disturbed has the newest 250 of each kind,
+	// the rarest kind first.
 	DisturbedCount int             `json:"disturbed_count"`
 	DisturbedBy    map[string]int  `json:"disturbed_by"`
 	Disturbed      []SandboxRecord `json:"disturbed"`

@@ -99,6 +99,21 @@ func sectionScript(t *testing.T, page, heading string) string {
 
 func (f *framework) guide(heading string) string { return sectionScript(f.t, frameworksGuide, heading) }
 
+// records exports a job's records as the manual does, and checks that a metadata key matches each trial with one complete record. trials is
+// a Python expression for their names.
+func (f *framework) records(heading, trials, key, imports string) string {
+	return sectionScript(f.t, "docs/how-to/report-on-a-job.md", heading) + fmt.Sprintf(`python - "${job:-}" <<'END'
+import csv, sys
+from pathlib import Path
+%s
+trials, rows = %s, list(csv.DictReader(open("records.csv")))
+assert len(trials) == len(rows) == 3, (trials, rows)
+for trial in trials:
+    [row] = [row for row in rows if row["metadata.%s"].startswith(trial)]
+    assert row["end"] == "killed" and not row["incomplete"] and int(row["guest_commands"]) > 0, row
+END`, imports, trials, key)
+}
+
 // example returns the commands of an example, which run in examples/.
 func (f *framework) example(heading string) string {
 	return "cd examples\n" + sectionScript(f.t, "examples/README.md", heading) + "cd ..\n"
@@ -113,7 +128,7 @@ func TestHarbor(t *testing.T) {
 	f := startFramework(t, "harbor")
 	f.serveStandIn("e2bdev/base:latest")
 	f.run(
-		f.guide("Harbor"), rewards(3, 1),
+		f.guide("Harbor"), f.records("Harbor", `[path.name for path in Path(sys.argv[1]).glob("*/")]`, "harbor.trial_name", ""), rewards(3, 1),
 		f.example("Harbor dataset"), "mv examples/jobs .", rewards(3, 1),
 		"harbor run --path examples/harbor --agent nop --env e2b", rewards(3, 0),
 		`harbor run --path "$TESTS/tasks" --agent oracle --env e2b`, rewards(1, 1),
@@ -134,7 +149,8 @@ func TestInspect(t *testing.T) {
 results = json.load(sys.stdin)["results"]
 assert (results["completed_samples"], results["scores"][0]["metrics"]["accuracy"]["value"]) == (3, 1), results'
 rm -r logs`
-	f.run(f.guide("Inspect"), perfect, f.example("Inspect task"), "mv examples/logs .", perfect, `pytest "$TESTS"`)
+	const samples = `[f"inspect-shell-tasks-{id}" for id in read_eval_log(next(Path("logs").glob("*.eval"))).eval.dataset.sample_ids]`
+	f.run(f.guide("Inspect"), f.records("Inspect", samples, "name", "from inspect_ai.log import read_eval_log"), perfect, f.example("Inspect task"), "mv examples/logs .", perfect, `pytest "$TESTS"`)
 }
 
 func TestLangChain(t *testing.T) {

@@ -125,7 +125,7 @@ func (sc sandboxCommands) sandboxResume() *cobra.Command {
 	}
 	config.DurationVar(c.Flags(), &timeout, "timeout", 0, "kill or pause the sandbox after this long; 0 means never (default: its original timeout, at least 5m)")
 	c.Flags().BoolVar(&cold, "cold", false, "boot from the saved files and discard the saved processes")
-	c.Flags().BoolVar(&damaged, "allow-damaged", false, "resume even from a damaged checkpoint, whose files or memory may be corrupt")
+	c.Flags().BoolVar(&damaged, "allow-damaged", false, "resume even from a damaged checkpoint or image, whose files or memory may be corrupt")
 	selected.add(c)
 	return c
 }

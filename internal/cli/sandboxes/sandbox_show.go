@@ -44,7 +44,7 @@ func (sc sandboxCommands) sandboxShow() *cobra.Command {
 // printSandbox fails for a sandbox that is gone even if it prints its record, because scripts test for existence this way.
 func (sc sandboxCommands) printSandbox(ctx context.Context, cn *clientconn.Conn, id string) error {
 	s, err := cn.API.GetSandbox(ctx, id)
-	if client.IsNotFound(err) && sc.Output == command.FormatTable && sc.printRecord(ctx, cn, id) == nil {
+	if (client.IsNotFound(err) || client.IsBusy(err)) && sc.Output == command.FormatTable && sc.printRecord(ctx, cn, id) == nil {
 		return fmt.Errorf("%w; the output is its record", err)
 	}
 	if err != nil {
@@ -119,7 +119,7 @@ func commandCounts(c *client.GuestCommands) string {
 		return "not reported by the guest"
 	}
 	text := strconv.FormatInt(c.Total, 10)
-	if parts := tally(map[string]int{"failed": int(c.Failed), "timed out": int(c.TimedOut), "still running": int(c.Running)}); parts != "" {
+	if parts := tally(map[string]int{"failed": int(c.Failed), "timed out": int(c.TimedOut), "unfinished": int(c.Running)}); parts != "" {
 		text += " (" + parts + ")"
 	}
 	if c.Partial {

@@ -142,6 +142,15 @@ func (h *History) selectRecords(ctx context.Context, scope types.Scope, where st
 	if scope.SingleProject() {
 		where, args = where+" AND r.project = ?", append(args, string(scope.Project()))
 	}
+	if p := scope.Project(); p != "" {
+		var start int64
+		if err := h.read.QueryRowContext(ctx, selectProjectStart, string(p)).Scan(&start); err != nil {
+			return nil, fmt.Errorf("query records: %w", err)
+		}
+		if start > 0 {
+			where, args = where+" AND NOT EXISTS (SELECT 1 FROM events WHERE sandbox_id = r.sandbox AND sandbox_id <> '' AND id < ?)", append(args, start)
+		}
+	}
 	//nolint:gosec // where has only constants
 	rows, err := h.read.QueryContext(ctx, `SELECT r.sandbox, r.project, r.record, m.metadata FROM sandbox_records r
 		LEFT JOIN sandbox_metadata m ON m.sandbox = r.sandbox AND m.project = r.project

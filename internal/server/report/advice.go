@@ -51,9 +51,12 @@ func (b *Builder) addAdvice() {
 	}
 }
 
+func byFrequency[K cmp.Ordered](counts map[K]int) []K {
+	return slices.SortedFunc(maps.Keys(counts), func(x, y K) int { return cmp.Or(cmp.Compare(counts[y], counts[x]), cmp.Compare(x, y)) })
+}
+
 func mostFrequent[K cmp.Ordered](counts map[K]int) []K {
-	keys := slices.SortedFunc(maps.Keys(counts), func(x, y K) int { return cmp.Or(cmp.Compare(counts[y], counts[x]), cmp.Compare(x, y)) })
-	return keys[:min(len(keys), maxNamed)]
+	return byFrequency(counts)[:min(len(counts), maxNamed)]
 }
 
 func (b *Builder) adviseMemory() {

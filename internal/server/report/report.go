@@ -1,6 +1,6 @@
 // Package report summarizes the records of a job's sandboxes: which were disturbed, how their measurements are distributed, and what to change.
 //
-// It does no I/O. docs/how-to/report-on-a-job.md states its rules.
+// It does no I/O. docs/reference/records.md states its rules.
 package report
 
 import (
@@ -14,8 +14,8 @@ import (
 )
 
 const (
-	// MaxDisturbed limits the disturbed records that a report lists. Its counts include all.
-	MaxDisturbed = 1000
+	// maxListed limits the listed records of each kind, so that a common disturbance does not hide a rare one.
+	maxListed = 250
 	// maxPoints and maxSteps limit the data of the plots.
 	maxPoints = 1000
 	maxSteps  = 60
@@ -28,9 +28,10 @@ type Report struct {
 	// Kinds counts the sandboxes by the kinds of their disturbances, and Ends by how they ended.
 	Kinds, Ends map[string]int
 	// From and To are the first start and the last end. Peak is the most sandboxes that existed at once.
-	From, To  time.Time
-	Peak      int
-	Commands  activity.CommandCounts
+	From, To time.Time
+	Peak     int
+	Commands activity.CommandCounts
+	// Disturbed starts with the rarest kind.
 	Disturbed []sandboxrecord.Record
 
 	Distributions []Distribution
@@ -84,6 +85,8 @@ type Builder struct {
 	now    time.Time
 	report Report
 	trials []trial
+	// listed has the disturbed records by their first kind.
+	listed map[string][]sandboxrecord.Record
 	// outOfMemory counts those disturbed sandboxes by their limit, and denied by destination.
 	outOfMemory map[int64]int
 	denied      map[string]int
@@ -91,7 +94,10 @@ type Builder struct {
 
 // NewBuilder returns a Builder that measures active sandboxes until now.
 func NewBuilder(now time.Time) *Builder {
-	return &Builder{now: now, report: Report{Kinds: map[string]int{}, Ends: map[string]int{}}, outOfMemory: map[int64]int{}, denied: map[string]int{}}
+	return &Builder{
+		now: now, report: Report{Kinds: map[string]int{}, Ends: map[string]int{}},
+		listed: map[string][]sandboxrecord.Record{}, outOfMemory: map[int64]int{}, denied: map[string]int{},
+	}
 }
 
 // Add adds a record.
@@ -116,8 +122,8 @@ func (b *Builder) Add(r *sandboxrecord.Record) {
 		b.denied[name]++
 	}
 	if len(found) > 0 {
-		if rep.DisturbedCount++; len(rep.Disturbed) < MaxDisturbed {
-			rep.Disturbed = append(rep.Disturbed, *r)
+		if rep.DisturbedCount++; len(b.listed[found[0].Kind]) < maxListed {
+			b.listed[found[0].Kind] = append(b.listed[found[0].Kind], *r)
 		}
 	}
 	start := r.StartedAt.UnixNano()
@@ -136,6 +142,9 @@ func (b *Builder) Finish() *Report {
 		return &b.report
 	}
 	slices.SortFunc(b.trials, func(x, y trial) int { return cmp.Compare(x.start, y.start) })
+	for _, kind := range slices.Backward(byFrequency(b.report.Kinds)) {
+		b.report.Disturbed = append(b.report.Disturbed, b.listed[kind]...)
+	}
 	b.addSteps()
 	if b.trials = slices.DeleteFunc(b.trials, func(t trial) bool { return !t.measured }); len(b.trials) > 0 {
 		b.addDistributions()

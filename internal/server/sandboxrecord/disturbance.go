@@ -8,7 +8,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/types"
 )
 
-// The kinds of disturbances, in the order of the rules. docs/how-to/report-on-a-job.md states each rule.
+// The kinds of disturbances, in the order of the rules. docs/reference/records.md states each rule.
 const (
 	KindOutOfMemory = "out_of_memory"
 	KindDiskFull    = "disk_full"

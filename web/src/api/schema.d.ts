@@ -4950,7 +4950,7 @@ export interface components {
             active: number;
             advice: components["schemas"]["Advice"][];
             distributions: components["schemas"]["Distribution"][];
-            /** @description The newest 1,000. */
+            /** @description The newest 250 of each kind, the rarest kind first. */
             disturbed: components["schemas"]["SandboxRecord"][];
             /** @description The number of sandboxes for each kind of disturbance. */
             disturbed_by: {

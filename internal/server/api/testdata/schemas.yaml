@@ -1434,7 +1434,7 @@ Report:
   _: A summary of the records of a job's sandboxes.
   active: The sandboxes that have not ended. The distributions omit them, and those with incomplete records.
   disturbed_by: The number of sandboxes for each kind of disturbance.
-  disturbed: The newest 1,000.
+  disturbed: The newest 250 of each kind, the rarest kind first.
   ends: The number of sandboxes for each way to end.
   peak: The most sandboxes that existed at once.
   timeline: Up to 60 intervals of step_seconds.

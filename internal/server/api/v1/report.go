@@ -78,6 +78,7 @@ func (h *reportHandler) matching(r *http.Request, paged bool) (all iter.Seq2[*sa
 	}
 	if !paged {
 		values.Del("next")
+		values.Del("limit")
 	}
 	q, err := listQuery(values)
 	if err != nil {
