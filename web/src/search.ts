@@ -11,6 +11,8 @@ const fields = [
   'path',
   'outcome',
   'since',
+  'until',
+  'metadata',
   'next',
   'sandbox',
   'build',

@@ -31,10 +31,10 @@ export function forProject(resource: { project?: string }): { headers?: Record<s
 }
 
 /** Builds a URL with the project in the query, for requests that cannot set headers, such as WebSockets and downloads. */
-export function apiUrl(path: string, query: Record<string, string | number | undefined> = {}): string {
-  const all = Object.entries({ project: project() || undefined, ...query }).filter(
-    ([, value]) => value !== undefined && value !== '',
-  )
+export function apiUrl(path: string, query: Record<string, string | string[] | number | undefined> = {}): string {
+  const all = Object.entries({ project: project() || undefined, ...query })
+    .flatMap(([name, values]) => [values].flat().map(value => [name, value] as const))
+    .filter(([, value]) => value !== undefined && value !== '')
   const text = new URLSearchParams(all.map(([name, value]) => [name, String(value)])).toString()
   return text ? `${path}?${text}` : path
 }

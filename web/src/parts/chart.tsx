@@ -1,4 +1,4 @@
-import { useEffect, useRef } from 'react'
+import { type RefObject, useEffect, useRef } from 'react'
 import uPlot from 'uplot'
 import 'uplot/dist/uPlot.min.css'
 import '../styles/chart.css'
@@ -18,7 +18,7 @@ type Props = {
 const css = (name: string) => getComputedStyle(document.documentElement).getPropertyValue(name).trim()
 
 /** Resolves a CSS color variable to a value that a canvas accepts. */
-function resolveColor(name: string): string {
+export function resolveColor(name: string): string {
   const probe = document.createElement('span')
   probe.style.color = `var(${name})`
   document.body.append(probe)
@@ -27,8 +27,10 @@ function resolveColor(name: string): string {
   return value
 }
 
-/** Formats x-axis ticks in local time. */
+/** Formats x-axis ticks in local time, or as dates if they are days apart. */
 function hours(_: uPlot, all: number[]) {
+  if ((all[1] ?? 0) - (all[0] ?? 0) >= 23 * 3600)
+    return all.map(at => new Date(at * 1000).toLocaleDateString(undefined, { day: 'numeric', month: 'short' }))
   const second = all.some(at => at % 60) ? '2-digit' : undefined
   return all.map(at =>
     new Date(at * 1000).toLocaleTimeString(undefined, { hour: '2-digit', minute: '2-digit', second, hour12: false }),
@@ -43,6 +45,35 @@ function timeRange(times: ArrayLike<number>): [number, number] {
 
 const steps = Array.from({ length: 50 }, (_, at) => 2 ** at)
 
+/** Returns a time axis and a value axis in the current theme's colors. */
+export function axes(format: (value: number) => string, binary?: boolean): uPlot.Axis[] {
+  const [soft, line] = [resolveColor('--soft'), resolveColor('--line')]
+  const axis = { stroke: soft, grid: { stroke: line, width: 1 }, ticks: { show: false }, font: `11px ${css('--text-font')}` }
+  return [
+    { ...axis, size: 28, space: 70, values: hours },
+    { ...axis, size: 62, incrs: binary ? steps : undefined, values: (_, all) => all.map(format) },
+  ]
+}
+
+/** Draws a plot, and adapts it to the theme and to the box's width until the returned function is called. */
+export function mountPlot(box: HTMLElement, plot: RefObject<uPlot | null>, create: () => uPlot): () => void {
+  const draw = () => {
+    plot.current?.destroy()
+    plot.current = create()
+  }
+  draw()
+  const scheme = new MutationObserver(draw)
+  scheme.observe(document.documentElement, { attributeFilter: ['data-mantine-color-scheme'] })
+  const size = new ResizeObserver(() => plot.current?.setSize({ width: box.clientWidth, height: plot.current.height }))
+  size.observe(box)
+  return () => {
+    scheme.disconnect()
+    size.disconnect()
+    plot.current?.destroy()
+    plot.current = null
+  }
+}
+
 /** A line chart of one metric over time. */
 export function Chart({ name, times, values, limit, format, binary }: Props) {
   const container = useRef<HTMLDivElement>(null)
@@ -54,11 +85,9 @@ export function Chart({ name, times, values, limit, format, binary }: Props) {
     const box = container.current
     if (!box) return
     const draw = () => {
-      plot.current?.destroy()
-      const [ink, soft, line] = [resolveColor('--accent'), resolveColor('--soft'), resolveColor('--line')]
-      const axis = { stroke: soft, grid: { stroke: line, width: 1 }, ticks: { show: false }, font: `11px ${css('--text-font')}` }
+      const ink = resolveColor('--accent')
       const { times, values } = latest.current
-      plot.current = new uPlot(
+      return new uPlot(
         {
           width: box.clientWidth,
           height: 160,
@@ -77,27 +106,14 @@ export function Chart({ name, times, values, limit, format, binary }: Props) {
               points: { show: self => self.data[0].length === 1 },
             },
           ],
-          axes: [
-            { ...axis, size: 28, space: 70, values: hours },
-            { ...axis, size: 62, incrs: binary ? steps : undefined, values: (_, all) => all.map(format) },
-          ],
+          axes: axes(format, binary),
           hooks: { setCursor: [self => showCursorValue(self, box, format)] },
         },
         [times, values],
         box,
       )
     }
-    draw()
-    const scheme = new MutationObserver(draw)
-    scheme.observe(document.documentElement, { attributeFilter: ['data-mantine-color-scheme'] })
-    const size = new ResizeObserver(() => plot.current?.setSize({ width: box.clientWidth, height: 160 }))
-    size.observe(box)
-    return () => {
-      scheme.disconnect()
-      size.disconnect()
-      plot.current?.destroy()
-      plot.current = null
-    }
+    return mountPlot(box, plot, draw)
   }, [limit, format, binary])
 
   useEffect(() => plot.current?.setData([times, values]), [times, values])

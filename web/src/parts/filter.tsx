@@ -2,11 +2,29 @@ import { TextInput } from '@mantine/core'
 import { IconSearch } from '@tabler/icons-react'
 import { useNavigate } from '@tanstack/react-router'
 import { useEffect, useRef, useState } from 'react'
+import type { Search } from '../search'
 import { t } from '../text'
+import { localMinute } from './format'
 import { capturesKeys } from './rowkeys'
 
+type Props = {
+  value: string | undefined
+  name?: string
+  /** The query parameter. */
+  field?: keyof Search
+  /** The debounce delay, in milliseconds. */
+  delay?: number
+  /** Makes it an input for a local time, which the URL has in UTC. */
+  time?: boolean
+}
+
+// A year that is still being typed passes unchanged.
+const toLocal = (text: string) => (Date.parse(text) > 0 ? localMinute(new Date(text)) : text)
+const toUTC = (text: string) => (Date.parse(text) > 0 ? new Date(text).toISOString() : text)
+
 /** The filter input of a list. Its value is debounced and stored in the URL. */
-export function Filter({ value, name = t.parts.filter }: { value: string | undefined; name?: string }) {
+export function Filter({ value: given, name = t.parts.filter, field = 'search', delay = 150, time }: Props) {
+  const value = time && given ? toLocal(given) : given
   const [text, setText] = useState(value ?? '')
   const sent = useRef(value ?? '')
   const input = useRef<HTMLInputElement>(null)
@@ -23,13 +41,14 @@ export function Filter({ value, name = t.parts.filter }: { value: string | undef
       sent.current = text
       void navigate({
         to: '.',
-        search: (old: Record<string, unknown>) => ({ ...old, search: text || undefined }),
+        search: (old: Record<string, unknown>) => ({ ...old, [field]: (time ? toUTC(text) : text) || undefined }),
         replace: true,
       } as never)
-    }, 150)
+    }, delay)
     return () => clearTimeout(timer)
-  }, [text, navigate])
+  }, [text, navigate, field, delay, time])
   useEffect(() => {
+    if (field !== 'search') return
     const press = (event: KeyboardEvent) => {
       if (event.key !== '/' || event.ctrlKey || event.metaKey || capturesKeys(event.target)) return
       event.preventDefault()
@@ -38,16 +57,17 @@ export function Filter({ value, name = t.parts.filter }: { value: string | undef
     }
     addEventListener('keydown', press)
     return () => removeEventListener('keydown', press)
-  }, [])
+  }, [field])
   return (
     <TextInput
       ref={input}
       className="filter"
-      type="search"
+      type={time ? 'datetime-local' : 'search'}
       aria-label={name}
-      title={t.parts.filterHint}
+      title={field === 'search' ? t.parts.filterHint : undefined}
       placeholder={name}
-      leftSection={<IconSearch size={14} />}
+      leftSection={time ? <span className="soft">{name}</span> : <IconSearch size={14} />}
+      leftSectionWidth={time ? 46 : undefined}
       value={text}
       onChange={event => setText(event.currentTarget.value)}
       onKeyDown={event => event.key === 'Escape' && (text ? setText('') : event.currentTarget.blur())}

@@ -15,6 +15,9 @@ export function span(seconds: number): string {
   return two(Math.floor(s / day), 'd', s < 100 * day ? Math.floor((s % day) / hour) : 0, 'h')
 }
 
+/** Like span, but with fractions of a second below a minute. */
+export const exactSpan = (seconds: number) => (seconds < minute ? `${Number(seconds.toFixed(2))}s` : span(seconds))
+
 const units = ['B', 'KiB', 'MiB', 'GiB', 'TiB', 'PiB']
 
 /** Formats a size in binary units. */
