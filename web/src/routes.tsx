@@ -58,6 +58,7 @@ const pages = [
   page('/', () => import('./pages/overview'), 'Overview'),
   page('/sandboxes', () => import('./pages/sandboxes'), 'Sandboxes'),
   page('/sandboxes/$id', () => import('./pages/sandbox'), 'SandboxPage'),
+  page('/report', () => import('./pages/report'), 'ReportPage'),
   page('/vms', () => import('./pages/vms'), 'VMs'),
   page('/vms/$id', () => import('./pages/vm'), 'VMPage'),
   page('/workshops', () => import('./pages/workshops'), 'Workshops'),

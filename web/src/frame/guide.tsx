@@ -5,6 +5,7 @@ import { t } from '../text'
 /** Maps the first segment of a page's path to its guide in docs/how-to. */
 const guides: Record<string, string> = {
   sandboxes: 'run-commands.md',
+  report: 'report-on-a-job.md',
   vms: 'vms.md',
   workshops: 'workshops.md',
   templates: 'templates.md',

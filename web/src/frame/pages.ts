@@ -1,6 +1,7 @@
 import {
   IconActivity,
   IconBox,
+  IconChartDots,
   IconCpu,
   IconDatabase,
   IconDeviceDesktop,
@@ -38,6 +39,7 @@ export const pageGroups: { name: string; pages: PageLink[] }[] = [
     name: groups.compute,
     pages: [
       { to: '/sandboxes', name: pages.sandboxes, icon: IconBox, needs: 'view' },
+      { to: '/report', name: pages.report, icon: IconChartDots, needs: 'view' },
       { to: '/vms', name: pages.vms, icon: IconDeviceDesktop, needs: 'view' },
       { to: '/workshops', name: pages.workshops, icon: IconSchool, needs: 'view' },
       { to: '/templates', name: pages.templates, icon: IconStack2, needs: 'view' },

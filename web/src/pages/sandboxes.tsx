@@ -21,6 +21,7 @@ import { t } from '../text'
 import { kill, killAll, pause, pauseAll, resume, resumeAll } from './sandbox/actions'
 import { SandboxState } from './sandbox/cause'
 import { Engine } from './sandbox/engine'
+import { ActiveFilters } from './sandbox/filters'
 
 const NewSandbox = lazy(() => import('./sandbox/new'))
 
@@ -49,7 +50,14 @@ export function Sandboxes() {
     <Page
       title={t.sandboxes.title}
       beside={total !== undefined && <span className="soft">{total.toLocaleString()}</span>}
-      actions={can.use && <Button onClick={() => open('sandbox')}>{t.sandboxes.create}</Button>}
+      actions={
+        <>
+          <Button variant="default" renderRoot={props => <Link {...props} to="/report" search={filter} />}>
+            {t.report.title}
+          </Button>
+          {can.use && <Button onClick={() => open('sandbox')}>{t.sandboxes.create}</Button>}
+        </>
+      }
       below={
         <>
           <Filter value={search.search} name={t.sandboxes.filter} />
@@ -121,26 +129,6 @@ function BulkActions({ of: all, clear }: { of: Sandbox[]; clear: () => void }) {
         {t.sandboxes.kill}
       </Button>
     </>
-  )
-}
-
-/** Shows the node and template filters that links from other pages set. Clicking one clears it. */
-function ActiveFilters() {
-  const { node, template } = usePageSearch()
-  const names = useNodeNames()
-  return Object.entries({ node: node && names(node), template }).map(
-    ([field, value]) =>
-      value && (
-        <Link
-          key={field}
-          to="."
-          search={(old: object) => ({ ...old, [field]: undefined })}
-          className="label"
-          title={t.parts.clear}
-        >
-          {value} ×
-        </Link>
-      ),
   )
 }
 

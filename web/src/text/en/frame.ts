@@ -15,6 +15,7 @@ export const frame = {
   pages: {
     overview: 'Overview',
     sandboxes: 'Sandboxes',
+    report: 'Report',
     vms: 'Virtual machines',
     workshops: 'Workshops',
     templates: 'Templates',

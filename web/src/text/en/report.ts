@@ -1,0 +1,78 @@
+import { plural } from './plural'
+
+export const report = {
+  title: 'Report',
+  metadata: 'Metadata, such as job=eval-7',
+  since: 'From',
+  until: 'To',
+  ended: 'Ended',
+  refresh: 'Refresh',
+  export: (format: string) => `Export ${format}`,
+  none: 'No records yet',
+  noneHint: "Each sandbox leaves a record. Give a job's sandboxes the same metadata, and filter by it here.",
+  disturbed: 'Disturbed',
+  disturbedOf: (count: number, all: number) => `${count.toLocaleString()} of ${plural(all, 'sandbox', 'sandboxes')} disturbed`,
+  undisturbed: 'The records show no limit, busy node, outbound rule or failure that has affected these sandboxes.',
+  more: (count: number) => `And ${count.toLocaleString()} more. The exports list all.`,
+  advice: 'Advice',
+  timeline: 'Sandboxes over time',
+  started: (step: string) => `Started per ${step}`,
+  atOnce: 'Running at once',
+  memory: 'Peak memory by start time',
+  undisturbedMark: 'Not disturbed',
+  limit: 'Limit',
+  unmeasured: 'No sandbox has ended with a complete record.',
+  job: 'Job',
+  period: 'Period',
+  periodOf: (from: string, span: string) => `${from}, for ${span}`,
+  notMeasured: 'Not measured',
+  distribution: ['Per sandbox', 'p50', 'p90', 'p99', 'Max'],
+}
+
+export const record = {
+  kinds: {
+    out_of_memory: 'Out of memory',
+    disk_full: 'Disk full',
+    starved: 'Starved',
+    throttled: 'Throttled',
+    denied: 'Denied',
+    frozen: 'Frozen',
+    lost: 'Lost',
+    expired: 'Expired',
+  },
+  measures: {
+    duration_seconds: 'Duration',
+    create_wait_seconds: 'Create wait',
+    cpu_seconds: 'CPU time',
+    cpu_waited_seconds: 'CPU wait, busy node',
+    cpu_throttled_seconds: 'CPU wait, own limit',
+    peak_memory_bytes: 'Peak memory',
+    peak_disk_bytes: 'Peak disk',
+  },
+  outcome: 'Outcome',
+  ended: 'Ended',
+  after: (span: string, reason: string) => `After ${span}: ${reason}`,
+  notEnded: 'Not recorded yet. The measurements are those of its latest event.',
+  undisturbed: 'No',
+  incomplete: 'Incomplete record',
+  measurements: 'Measured by the node',
+  oomKills: 'Memory kills',
+  denied: 'Denied connections',
+  freezes: 'Freezes',
+  moves: 'Moves',
+  recoveries: 'Recoveries',
+  commands: 'Commands',
+  commandCount: (total: number, parts: string, partial?: boolean) =>
+    partial && total === 0
+      ? 'Not reported by the guest'
+      : `${total.toLocaleString()}${parts && ` (${parts})`}${partial ? ' or more' : ''}, as reported by the guest`,
+  counts: { failed: 'failed', timed_out: 'timed out', running: 'still running', active: 'still active' } as Record<
+    string,
+    string
+  >,
+  latest: (count: number) => `The last ${count} are listed.`,
+  columns: ['Started', 'Duration', 'Exit', 'Command'],
+  timeout: 'timeout',
+  running: 'running',
+  noText: 'The project does not store command text, or your role cannot read it.',
+}
