@@ -6,13 +6,14 @@ import { ApiError, type Schema } from '../api/client'
 import { usePermissions } from '../api/me'
 import { sandbox as query } from '../api/queries'
 import { Load } from '../parts/load'
-import { Empty, Skeleton } from '../parts/message'
+import { Skeleton } from '../parts/message'
 import { Page } from '../parts/page'
 import { Tabs } from '../parts/tabs'
 import { usePageSearch } from '../search'
 import { t } from '../text'
 import { extend, kill, pause, recover, resume } from './sandbox/actions'
 import { SandboxState } from './sandbox/cause'
+import { Ended } from './sandbox/record'
 import { Summary } from './sandbox/summary'
 
 const parts = {
@@ -36,8 +37,8 @@ export function SandboxPage() {
   const can = usePermissions()
   const found = useQuery(query(id))
   const gone = found.error instanceof ApiError && found.error.status === 404
-  const tabs = (Object.keys(t.sandboxes.tabs) as (keyof typeof t.sandboxes.tabs)[]).filter(
-    item => can.use || !['terminal', 'files', 'screen'].includes(item),
+  const tabs = (Object.keys(t.sandboxes.tabs) as (keyof typeof t.sandboxes.tabs)[]).filter(item =>
+    gone ? ['summary', 'events'].includes(item) : can.use || !['terminal', 'files', 'screen'].includes(item),
   )
   const Part = parts[tab as keyof typeof parts]
   return (
@@ -47,17 +48,13 @@ export function SandboxPage() {
       beside={found.data && !gone && <SandboxState of={found.data} />}
       actions={found.data && !gone && can.use && <Actions sandbox={found.data} />}
     >
-      <Tabs name={id} chosen={tab} of={tabs.map(value => ({ value, name: t.sandboxes.tabs[value] }))} />
-      {gone && tab !== 'events' ? (
-        <Empty title={t.sandboxes.notFound} hint={t.sandboxes.notFoundHint}>
-          <Link to="." search={{ tab: 'events' }} className="link">
-            {t.sandboxes.tabs.events}
-          </Link>
-        </Empty>
-      ) : gone ? (
-        <Suspense fallback={<Skeleton />}>
-          <parts.events id={id} />
-        </Suspense>
+      <Tabs
+        name={id}
+        chosen={gone && tab !== 'events' ? 'summary' : tab}
+        of={tabs.map(value => ({ value, name: t.sandboxes.tabs[value] }))}
+      />
+      {gone ? (
+        <Suspense fallback={<Skeleton />}>{tab === 'events' ? <parts.events id={id} /> : <Ended id={id} />}</Suspense>
       ) : (
         <Load from={found}>
           {data =>

@@ -10,6 +10,7 @@ import { t } from '../../text'
 import { causeOf } from './cause'
 import { Engine, isolationOf } from './engine'
 import { Ports } from './ports'
+import { Failure } from './record'
 
 type Sandbox = Schema<'Sandbox'>
 
@@ -18,8 +19,10 @@ export function Summary({ sandbox }: { sandbox: Sandbox }) {
   const can = usePermissions()
   const name = useNodeNames()
   const text = t.sandboxes
+  const ended = ['failed', 'lost'].includes(sandbox.state)
   return (
-    <div className="panels">
+    <div className={ended ? 'panels halves' : 'panels'}>
+      {ended && <Failure id={sandbox.id} />}
       <Panel title={text.details}>
         <Facts
           of={[
@@ -107,7 +110,7 @@ export function Summary({ sandbox }: { sandbox: Sandbox }) {
           ]}
         />
       </Panel>
-      {can.use && <Ports sandbox={sandbox} />}
+      {can.use && !ended && <Ports sandbox={sandbox} />}
       <Panel title={text.connect} wide>
         <div className="form">
           <Command text={shell`cloister sandbox shell ${sandbox.id}`} />

@@ -77,7 +77,7 @@ export const sandboxes = {
     sent: 'Password sent',
   },
   notFound: 'Sandbox not found',
-  notFoundHint: 'It may have expired or been killed. Its events remain in the timeline.',
+  notFoundHint: 'It may belong to another project, or its record may have expired.',
   timeoutField: 'Timeout',
   timeouts: { '300': '5 minutes', '3600': '1 hour', '28800': '8 hours', '86400': '1 day', '-1': 'Never' },
   onTimeout: 'On timeout',
