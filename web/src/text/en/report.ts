@@ -66,7 +66,7 @@ export const record = {
     partial && total === 0
       ? 'Not reported by the guest'
       : `${total.toLocaleString()}${parts && ` (${parts})`}${partial ? ' or more' : ''}, as reported by the guest`,
-  counts: { failed: 'failed', timed_out: 'timed out', running: 'still running', active: 'still active' } as Record<
+  counts: { failed: 'failed', timed_out: 'timed out', running: 'unfinished', active: 'still active' } as Record<
     string,
     string
   >,
