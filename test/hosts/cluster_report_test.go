@@ -18,9 +18,8 @@ import (
 	"github.com/cloister-dev/cloister/test/harness"
 )
 
-// Scripts for the TinyTree. tail keeps a line in memory until it ends.
 const (
-	allocate = "head -c %dM /dev/zero | tail -c 1G >/dev/null"
+	allocate = "dd if=/dev/zero of=/dev/null bs=%dM count=1 iflag=fullblock status=none"
 	spin     = "while :; do :; done"
 )
 
@@ -124,7 +123,7 @@ func (j *plantedJob) starve(m *harness.Machine) (trials int) {
 // TestReportNamesTheDisturbedTrials runs a job of 200 trials, and expects a report of exactly those in which it has planted a disturbance.
 func TestReportNamesTheDisturbedTrials(t *testing.T) {
 	const trials = 200
-	c := harness.NewCluster(t, harness.Shape{Nodes: 2, Flags: harness.ContainerFlags("default")})
+	c := harness.NewCluster(t, harness.Shape{Nodes: 2, Tree: harness.TinyTree(t, "dd"), Flags: harness.ContainerFlags("default")})
 	j := &plantedJob{Cluster: c, t: t, planted: map[string]string{}}
 	for _, m := range c.Nodes {
 		if out, code := c.Server.CLI(t.Context(), "node", "label", m.Name, "host="+m.Name); code != 0 {
@@ -175,7 +174,7 @@ func TestReportNamesTheDisturbedTrials(t *testing.T) {
 
 // TestRecordFollowsItsSandbox takes a sandbox through a crash of its daemon, a move, a pause and a restart of the server.
 func TestRecordFollowsItsSandbox(t *testing.T) {
-	c := harness.NewCluster(t, harness.Shape{Nodes: 2})
+	c := harness.NewCluster(t, harness.Shape{Nodes: 2, Tree: harness.TinyTree(t, "dd")})
 	j := &plantedJob{Cluster: c, t: t}
 	if out, code := c.Server.CLI(t.Context(), "project", "command-text", "default", "on"); code != 0 {
 		t.Fatal(out)

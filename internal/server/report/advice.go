@@ -85,7 +85,7 @@ func (b *Builder) adviseWorkers() {
 	share := min(1, rep.Distributions[waited].Sum/rep.Distributions[duration].Sum)
 	enough := max(1, int(math.Ceil(float64(rep.Peak)*(1-share))))
 	switch starved, wait := rep.Kinds[sandboxrecord.KindStarved], rep.Distributions[createWait].P50; {
-	case starved > 0 && enough < rep.Peak:
+	case starved > 0 && 4*enough <= 3*rep.Peak:
 		b.advise("workers", "Up to %d sandboxes ran at once, and waited for a CPU for %.0f%% of their time. About %d workers finish the job as fast, with less waiting.",
 			rep.Peak, 100*share, enough)
 	case starved > 0:
