@@ -147,13 +147,8 @@ func (m *Machine) PID() int { return m.cmd.Process.Pid }
 
 // LogLines returns the lines of the host's log that contain text. It returns only the last most lines.
 func (m *Machine) LogLines(text string, most int) []string {
-	f, err := os.Open(m.logFile())
-	if err != nil {
-		return []string{err.Error()}
-	}
-	defer func() { _ = f.Close() }()
 	var found []string
-	for lines := bufio.NewScanner(f); lines.Scan(); {
+	for lines := bufio.NewScanner(bytes.NewReader(m.wholeLog())); lines.Scan(); {
 		if strings.Contains(lines.Text(), text) {
 			found = append(found, lines.Text())
 		}
@@ -163,15 +158,18 @@ func (m *Machine) LogLines(text string, most int) []string {
 
 func (m *Machine) logFile() string { return filepath.Join(m.Dir, "test.log") }
 
+// wholeLog returns what the host's daemons have logged: first those in the foreground, and then the detached ones.
+func (m *Machine) wholeLog() []byte {
+	foreground, _ := os.ReadFile(m.logFile())                              // missing before the first start
+	detached, _ := os.ReadFile(filepath.Join(m.DataDir(), "cloister.log")) // likewise
+	return append(foreground, detached...)
+}
+
 // Log returns the last 32 KiB of the host's log, without debug messages.
 func (m *Machine) Log() string {
 	const most = 32 << 10
-	text, err := os.ReadFile(m.logFile())
-	if err != nil {
-		return err.Error()
-	}
 	var kept []byte
-	for line := range bytes.Lines(text) {
+	for line := range bytes.Lines(m.wholeLog()) {
 		if !bytes.Contains(line, []byte(`"level":"DEBUG"`)) {
 			kept = append(kept, line...)
 		}

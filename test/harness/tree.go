@@ -5,6 +5,8 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"slices"
+	"strings"
 	"testing"
 )
 
@@ -29,6 +31,44 @@ func TinyTree(tb testing.TB, commands ...string) string {
 			files[lib] = lib
 		}
 	}
+	copyFiles(tb, dir, files)
+	for _, name := range []string{"etc", "tmp", "proc", "sys", "dev", "root", "home", "var"} {
+		if err := os.MkdirAll(filepath.Join(dir, name), 0o755); err != nil { //nolint:gosec // likewise
+			tb.Fatal(err)
+		}
+	}
+	return dir
+}
+
+// CompilerTree is a TinyTree with the test host's gcc. It has only the headers and libraries that the C file source needs.
+func CompilerTree(tb testing.TB, source string, commands ...string) string {
+	tb.Helper()
+	gcc := func(args ...string) []string {
+		out, err := exec.CommandContext(tb.Context(), "/usr/bin/gcc", args...).Output() //nolint:gosec // the test's own command
+		if err != nil {
+			tb.Fatalf("gcc %v: %v; `test/script/install-deps test` installs it", args, err)
+		}
+		return strings.Fields(string(out))
+	}
+	programs := slices.Concat([]string{"/usr/bin/gcc"}, gcc("-print-prog-name=cc1"), gcc("-print-prog-name=collect2"))
+	paths := slices.Concat(programs, gcc("-print-file-name=liblto_plugin.so"), gcc("-O2", "-M", source),
+		gcc("-Wl,--trace,--unresolved-symbols=ignore-all", "-o", filepath.Join(tb.TempDir(), "program"), source))
+	for _, program := range programs {
+		paths = append(paths, libraries(tb, program)...)
+	}
+	dir, files := TinyTree(tb, append(commands, "as", "ld")...), map[string]string{}
+	for _, path := range paths {
+		if strings.HasPrefix(path, "/usr/") || strings.HasPrefix(path, "/lib") {
+			files[path] = path
+		}
+	}
+	copyFiles(tb, dir, files)
+	return dir
+}
+
+// copyFiles copies files of the test host into dir. files has their sources by path in dir.
+func copyFiles(tb testing.TB, dir string, files map[string]string) {
+	tb.Helper()
 	for to, from := range files {
 		to = filepath.Join(dir, to)
 		raw, err := os.ReadFile(from) //nolint:gosec // a binary of the test host
@@ -42,12 +82,6 @@ func TinyTree(tb testing.TB, commands ...string) string {
 			tb.Fatal(err)
 		}
 	}
-	for _, name := range []string{"etc", "tmp", "proc", "sys", "dev", "root", "home", "var"} {
-		if err := os.MkdirAll(filepath.Join(dir, name), 0o755); err != nil { //nolint:gosec // likewise
-			tb.Fatal(err)
-		}
-	}
-	return dir
 }
 
 // libraries returns the shared libraries of a dynamically linked program. ldd would start four processes for the same list.
