@@ -11,7 +11,7 @@ import (
 	"path/filepath"
 	"strconv"
 	"sync"
-	"syscall"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -20,31 +20,36 @@ import (
 
 	"github.com/cloister-dev/cloister/client"
 	"github.com/cloister-dev/cloister/internal/daemon/config"
+	"github.com/cloister-dev/cloister/internal/daemon/datadir"
 	"github.com/cloister-dev/cloister/test/harness"
 	"github.com/cloister-dev/cloister/test/registry"
 )
 
 const (
-	jobDomain = "cloister.localhost"
-	// jobRegistry is served on each node.
+	// jobRegistry is served on each host.
 	jobRegistry = "127.0.0.1:5000"
-	// jobAPI is the address of the API on each server, and of the load balancer on the proxy's host.
-	jobAPI = "127.0.0.1:3000"
+	// jobProxy is the address of the proxy on each server, and of the load balancer on the client's host. The proxy also serves the API.
+	jobProxy  = "127.0.0.1:3002"
+	jobDomain = "cloister.localhost:3002"
 )
 
-type jobSize struct{ trials, images, workers int }
+// jobSize has the minimum number of trials. quota is the number of sandboxes that each project may run.
+type jobSize struct{ trials, images, workers, quota int }
 
-// job is an evaluation on three servers, three nodes and a separate proxy. The SDK runs on the proxy's host, and uses TLS.
+// job is an evaluation on three servers, which also run sandboxes and proxies. The SDK runs on another host, and uses TLS.
 type job struct {
 	jobSize
 
 	t        *testing.T
 	rng      *rand.Rand
 	cluster  *harness.Cluster
-	proxy    *harness.Machine
+	client   *harness.Machine
 	registry *registry.Registry
 	// keys has an API key for each project.
 	keys map[string]string
+	// excluded is the server that gets no new connections from the load balancer, or nil.
+	excluded atomic.Pointer[harness.Machine]
+	meter    meter
 	// nodes counts the nodes that have joined, and failures the trials that were reported.
 	nodes, failures int
 }
@@ -56,26 +61,26 @@ func newJob(t *testing.T, size jobSize) *job {
 	usual := config.Default() // the harness deviates from these
 	flags := []string{
 		"--pool-min", strconv.Itoa(usual.PoolMin), "--pool-max", strconv.Itoa(usual.PoolMax), "--standing-guests", strconv.Itoa(usual.ResidentGuests),
-		"--parked-sentries", strconv.Itoa(usual.PrestartedSentries), "--storage", usual.Storage, "--log-level", "info", "--outbound-hosts", jobRegistry,
+		"--parked-sentries", strconv.Itoa(usual.PrestartedSentries), "--storage", usual.Storage, "--log-level", usual.LogLevel,
+		"--proxy-drain-delay", usual.ProxyDrainDelay.String(), "--outbound-hosts", jobRegistry,
 	}
-	c := harness.NewCluster(t, harness.Shape{Flags: flags, ServersInMemory: true})
+	c := harness.NewCluster(t, harness.Shape{AllInOne: true, Flags: flags})
 	j := &job{jobSize: size, t: t, rng: rand.New(rand.NewPCG(harness.Seed(t, "JOB_SEED"), 0)), cluster: c, registry: registry.New(t, ""), keys: map[string]string{}}
 	for i := 1; i < 3; i++ {
-		c.AddServer(ServerName(i), "--server-only")
+		c.AddServer(ServerName(i))
 	}
 	for _, m := range c.Servers {
-		m.Started = prefer
-		prefer(m.PID())
+		j.registry.Serve(m.Listen(t.Context(), jobRegistry))
+		j.leader()
+		j.detach(m)
 	}
-	c.Leader()
-	for range 3 {
-		j.addNode()
-	}
-	j.addProxy()
+	j.leader()
+	j.addClient()
 	j.pushImages()
 	for _, project := range jobProjects() {
-		_, err := c.Client().CreateProject(t.Context(), client.CreateProjectRequest{Name: project})
-		j.must(err)
+		j.cli("project", "create", project)
+		j.cli("project", "create-wait", project, "10m")
+		j.cli("project", "quota", project, "--sandboxes", strconv.Itoa(size.quota))
 		key, err := c.Client().WithProject(project).CreateKey(t.Context(), client.CreateKeyRequest{Name: "job", Role: "sandboxes", May: []string{"create:templates"}})
 		j.must(err)
 		j.keys[project] = key.Secret
@@ -83,13 +88,19 @@ func newJob(t *testing.T, size jobSize) *job {
 	return j
 }
 
-// prefer gives a server the CPU time that it would have on a host of its own. Starved by the trials, it would lose elections.
-func prefer(pid int) {
-	threads, _ := os.ReadDir(fmt.Sprintf("/proc/%d/task", pid))
-	for _, thread := range threads { // new threads inherit the priority
-		id, _ := strconv.Atoi(thread.Name())
-		_ = syscall.Setpriority(syscall.PRIO_PROCESS, id, -10) // it may have exited
-	}
+// detach restarts a new host's daemon in the background, where it can reload and upgrade.
+func (j *job) detach(m *harness.Machine) {
+	m.Detach()
+	j.meter.watch(m)
+	j.awaitNode(m)
+}
+
+// leader waits until all servers follow one leader, and returns it.
+func (j *job) leader() *harness.Machine { return j.cluster.Leader(j.cluster.Servers...) }
+
+func daemonPID(m *harness.Machine) int {
+	holder, _ := datadir.HolderOf(m.DataDir())
+	return holder.PID
 }
 
 func (j *job) must(err error) {
@@ -99,10 +110,16 @@ func (j *job) must(err error) {
 	}
 }
 
+// cli runs a command on the server that was last known to lead.
 func (j *job) cli(args ...string) {
 	j.t.Helper()
-	if out, code := j.cluster.Server.CLI(j.t.Context(), args...); code != 0 {
-		j.t.Fatalf("%v: exit code %d: %s", args, code, out)
+	j.cliOn(j.cluster.Server, args...)
+}
+
+func (j *job) cliOn(m *harness.Machine, args ...string) {
+	j.t.Helper()
+	if out, code := m.CLI(j.t.Context(), args...); code != 0 {
+		j.t.Fatalf("%s: %v: exit code %d: %s", m.Name, args, code, out)
 	}
 }
 
@@ -113,7 +130,7 @@ func (j *job) addNode() {
 	m := j.cluster.Lab.Machine(fmt.Sprint("node", j.nodes))
 	j.registry.Serve(m.Listen(j.t.Context(), jobRegistry))
 	j.cluster.Nodes = append(j.cluster.Nodes, j.cluster.Join(m, "node"))
-	j.awaitNode(m)
+	j.detach(m)
 }
 
 func (j *job) awaitNode(m *harness.Machine) {
@@ -124,19 +141,10 @@ func (j *job) awaitNode(m *harness.Machine) {
 	})
 }
 
-func (j *job) tlsFile(name string) string {
-	return filepath.Join(j.cluster.Servers[0].DataDir(), "tls", name)
-}
-
-// addProxy also starts a TCP load balancer for the API on its host, which stands in for a DNS name with the addresses of all servers.
-func (j *job) addProxy() {
-	c := j.cluster
-	if out, code := c.Servers[0].CLI(j.t.Context(), "cert", "--domain", jobDomain); code != 0 {
-		j.t.Fatal(out)
-	}
-	j.proxy = c.Join(c.Lab.Machine("proxy"), "proxy", "--tls-cert", j.tlsFile("server.pem"), "--tls-key", j.tlsFile("server-key.pem"))
-	c.Proxies = append(c.Proxies, j.proxy)
-	l, err := j.proxy.Listen(j.t.Context(), jobAPI)
+// addClient adds the SDK's host, with a TCP load balancer for the servers.
+func (j *job) addClient() {
+	j.client = j.cluster.Lab.Machine("client")
+	l, err := j.client.Listen(j.t.Context(), jobProxy)
 	j.must(err)
 	var open sync.WaitGroup
 	j.t.Cleanup(func() { _ = l.Close(); open.Wait() })
@@ -155,8 +163,11 @@ func (j *job) addProxy() {
 func (j *job) forward(conn net.Conn, turn int) {
 	defer func() { _ = conn.Close() }()
 	for i := range j.cluster.Servers {
-		server, err := j.cluster.Servers[(turn+i)%len(j.cluster.Servers)].Dial(j.t.Context(), "tcp", jobAPI)
-		if err == nil {
+		m := j.cluster.Servers[(turn+i)%len(j.cluster.Servers)]
+		if m == j.excluded.Load() {
+			continue
+		}
+		if server, err := m.Dial(j.t.Context(), "tcp", jobProxy); err == nil {
 			go func() { _, _ = io.Copy(server, conn); _ = server.Close() }()
 			_, _ = io.Copy(conn, server)
 			return
@@ -166,10 +177,12 @@ func (j *job) forward(conn net.Conn, turn int) {
 
 func imageName(i int) string { return fmt.Sprintf("%s/task:%d", jobRegistry, i) }
 
-// pushImages pushes siblings. They share a base layer, and their own layers differ in a twentieth of the files.
+// pushImages pushes siblings. They share a base layer with the compiler and the tests, and their own layers differ in a twentieth of the files.
 func (j *job) pushImages() {
 	const files, fileBytes = 200, 16 << 10
-	base, own := registry.Image(j.t, v1.Config{}, harness.TinyTree(j.t, "mkfifo")), j.t.TempDir()
+	tree := harness.CompilerTree(j.t, "testdata/test.c", "mkfifo")
+	j.must(os.CopyFS(tree, os.DirFS("testdata")))
+	base, own := registry.Image(j.t, v1.Config{}, tree), j.t.TempDir()
 	random, data := rand.NewChaCha8([32]byte{}), make([]byte, fileBytes)
 	for i := range j.images {
 		for n := range files {

@@ -24,27 +24,15 @@ import (
 // usage is what a host uses. Descriptors and memory are the daemon's. imageMiB is the space that its storage image takes from the disk.
 type usage struct{ processes, mounts, descriptors, memoryMiB, diskMiB, imageMiB int }
 
-// roleOf returns the name under which a host's idle usage is recorded. All nodes share one, because the job replaces some.
-func (j *job) roleOf(m *harness.Machine) string {
-	switch {
-	case slices.Contains(j.cluster.Servers, m):
-		return "server"
-	case m == j.proxy:
-		return "proxy"
-	}
-	return "node"
-}
-
-// measure returns the highest usage of each role, once the default template is built.
-func (j *job) measure() map[string]usage {
+// measure returns the highest usage of the hosts, once the default template is built.
+func (j *job) measure() (most usage) {
 	j.cluster.Wait("the default template", func(ctx context.Context) bool {
 		t, err := j.cluster.Client().GetTemplate(ctx, "base")
 		return err == nil && len(t.Builds) > 0 && t.Builds[0].ImageDigest != ""
 	})
-	most := map[string]usage{}
 	for _, m := range j.hosts() {
-		a, b := most[j.roleOf(m)], usageOf(m)
-		most[j.roleOf(m)] = usage{
+		a, b := most, usageOf(m)
+		most = usage{
 			max(a.processes, b.processes), max(a.mounts, b.mounts), max(a.descriptors, b.descriptors), max(a.memoryMiB, b.memoryMiB), max(a.diskMiB, b.diskMiB),
 			max(a.imageMiB, b.imageMiB),
 		}
@@ -53,7 +41,7 @@ func (j *job) measure() map[string]usage {
 }
 
 func usageOf(m *harness.Machine) usage {
-	proc := fmt.Sprint("/proc/", m.PID())
+	proc := fmt.Sprint("/proc/", daemonPID(m))
 	mounts, _ := os.ReadFile(proc + "/mountinfo")
 	descriptors, _ := os.ReadDir(proc + "/fd")
 	status, _ := os.ReadFile(proc + "/status")
@@ -75,7 +63,7 @@ func allocated(path string) int64 {
 // diskOf returns the size of a host's files, without its logs and its caches that have a limit. checkImages covers the images. The
 // balloon stands for space that the storage image has returned.
 func diskOf(m *harness.Machine) (bytes int64) {
-	bounded := []string{"storage.img", "node/balloon", "server/audit", "server/store/member/wal", "node/images"}
+	bounded := []string{"cloister.log", "storage.img", "node/balloon", "server/audit", "server/store/member/wal", "node/images"}
 	_ = filepath.WalkDir(m.DataDir(), func(path string, d fs.DirEntry, err error) error {
 		if err != nil {
 			return nil //nolint:nilerr // it has just been deleted
@@ -100,7 +88,7 @@ func (u usage) exceeds(idle usage) bool {
 }
 
 // cleanUp deletes the job's templates, and waits until each host is back at its idle usage.
-func (j *job) cleanUp(idle map[string]usage) {
+func (j *job) cleanUp(idle usage) {
 	ctx := j.t.Context()
 	for _, project := range jobProjects() {
 		api := j.cluster.Client().WithProject(project)
@@ -119,20 +107,20 @@ func (j *job) cleanUp(idle map[string]usage) {
 	for j.findLeaks(idle) != nil && time.Since(began) < staleAfter && pause(ctx, 2*time.Second) {
 	}
 	for _, m := range j.hosts() {
-		j.t.Logf("%s after %s: %+v; idle: %+v", m.Name, time.Since(began).Round(time.Second), usageOf(m), idle[j.roleOf(m)])
+		j.t.Logf("%s after %s: %+v; idle: %+v", m.Name, time.Since(began).Round(time.Second), usageOf(m), idle)
 	}
 	if err := j.findLeaks(idle); err != nil {
 		j.t.Error(err)
 	}
 }
 
-func (j *job) findLeaks(idle map[string]usage) error {
+func (j *job) findLeaks(idle usage) error {
 	var errs []error
 	for _, m := range j.hosts() {
-		if _, ok := alive(m.PID()); !ok {
+		if _, ok := alive(daemonPID(m)); !ok {
 			errs = append(errs, fmt.Errorf("the daemon of %s has exited", m.Name))
 		}
-		if usageOf(m).exceeds(idle[j.roleOf(m)]) {
+		if usageOf(m).exceeds(idle) {
 			errs = append(errs, fmt.Errorf("%s is not back at its idle usage", m.Name))
 		}
 		errs = append(errs, checkImages(m))

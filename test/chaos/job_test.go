@@ -12,11 +12,11 @@ import (
 )
 
 // TestJob is the short version of TestWholeJob.
-func TestJob(t *testing.T) { runJob(t, jobSize{trials: 240, images: 6, workers: 12}, 1) }
+func TestJob(t *testing.T) { runJob(t, jobSize{trials: 100, images: 4, workers: 12, quota: 4}, 1) }
 
 // TestWholeJob runs JOB_TRIALS trials, with a round of maintenance in each fifth. JOB_SEED repeats the trials of a run.
 func TestWholeJob(t *testing.T) {
-	runJob(t, jobSize{trials: setting(t, "JOB_TRIALS", 5000, strconv.Atoi), images: 50, workers: 32}, 5)
+	runJob(t, jobSize{trials: setting(t, "JOB_TRIALS", 2000, strconv.Atoi), images: 50, workers: 24, quota: 8}, 5)
 }
 
 func runJob(t *testing.T, size jobSize, rounds int) {
@@ -24,8 +24,8 @@ func runJob(t *testing.T, size jobSize, rounds int) {
 	j := newJob(t, size)
 	idle := j.measure()
 	var steps []maintenance
-	for range rounds {
-		steps = append(steps, j.round()...)
+	for n := range rounds {
+		steps = append(steps, j.round(n)...)
 	}
 	results := j.run(steps)
 	j.report(results)
@@ -37,33 +37,46 @@ func runJob(t *testing.T, size jobSize, rounds int) {
 	j.cleanUp(idle)
 }
 
-// round returns one of each kind of planned maintenance. It never restarts the first node or the proxy, so that their leaks add up.
-func (j *job) round() []maintenance {
+// round returns one of each kind of planned maintenance. Each round reboots another server, and installs another build.
+func (j *job) round(n int) []maintenance {
 	c := j.cluster
-	restart := func(m *harness.Machine, flags ...string) { m.Signal(syscall.SIGTERM); m.Again(flags...) }
 	return []maintenance{
-		{"drain a node", func() { j.drain(c.Nodes[0]); j.cli("node", "uncordon", c.Nodes[0].Name) }},
-		{"restart a node's daemon", func() { restart(c.Nodes[1]); j.awaitNode(c.Nodes[1]) }},
-		{"move the leadership", func() { j.cli("server", "step-down"); c.Leader() }},
-		{"drain and reboot a node", func() {
-			m := c.Nodes[2]
+		{"reload a standby and the leader", func() {
+			j.cliOn(c.Others(j.leader())[0], "reload")
+			j.cliOn(j.leader(), "reload")
+		}},
+		{"drain and reboot a server", func() {
+			m := c.Servers[n%len(c.Servers)]
 			j.drain(m)
-			m.Signal(syscall.SIGTERM)
-			m.Kill()
-			m.Again()
+			j.restart(m, m.Kill)
 			j.cli("node", "uncordon", m.Name)
 			j.awaitNode(m)
 		}},
 		{"add a node", j.addNode},
-		{"restart the leader", func() { restart(c.Leader(), "--server-only"); c.Leader() }},
+		{"upgrade all hosts", func() {
+			next, _ := harness.Variant(j.t, j.t.TempDir(), string(rune('a'+n)))
+			j.cli("upgrade", "--yes", "--to", next)
+		}},
+		{"move the leadership", func() { j.cli("server", "step-down") }},
+		{"restart the leader", func() { j.restart(j.leader(), func() {}) }},
 		{"drain and remove a node", func() {
-			m := c.Nodes[1]
+			m := c.Nodes[0]
 			j.drain(m)
 			j.cli("node", "rm", m.Name)
 			m.Kill()
-			c.Nodes = slices.Delete(c.Nodes, 1, 2)
+			c.Nodes = nil
 		}},
 	}
+}
+
+// restart stops and starts a server as the manual describes it for a host with a proxy.
+func (j *job) restart(m *harness.Machine, meanwhile func()) {
+	j.excluded.Store(m)
+	j.cliOn(m, "down", "--wait-commands", "5m")
+	meanwhile()
+	j.cliOn(m, "resume")
+	j.leader()
+	j.excluded.Store(nil)
 }
 
 // lostNode matches the errors that blame the node. The SDK has its own texts for the API's status 404, and for a download that breaks off.
@@ -71,13 +84,14 @@ var lostNode = regexp.MustCompile(`(?i)node (\S+ )?(has not responded|is not res
 
 // TestJobWithPowerLoss cuts the power of a node in the middle of a job, and boots it again near the end.
 func TestJobWithPowerLoss(t *testing.T) {
-	j := newJob(t, jobSize{trials: 320, images: 10, workers: 32})
-	idle, victim, own := j.measure(), j.cluster.Nodes[1], map[string]bool{}
+	j := newJob(t, jobSize{trials: 160, images: 4, workers: 24, quota: 8})
+	j.addNode()
+	idle, victim, own := j.measure(), j.cluster.Nodes[0], map[string]bool{}
 	results := j.run([]maintenance{
 		{"let the builds finish", func() {}},
 		{"cut a node's power", func() {
 			j.cluster.Lab.Isolate(victim)  // its connections get no reset
-			victim.Signal(syscall.SIGKILL) // first, so that it records nothing
+			j.must(syscall.Kill(daemonPID(victim), syscall.SIGKILL)) // first, so that it records nothing
 			victim.Kill()
 			records, err := readJournal(t.Context(), victim, t.TempDir())
 			j.must(err)
@@ -90,7 +104,7 @@ func TestJobWithPowerLoss(t *testing.T) {
 			})
 		}},
 		{"run without the node", func() {}},
-		{"boot the node", func() { j.cluster.Lab.Rejoin(victim); victim.Again(); j.awaitNode(victim) }},
+		{"boot the node", func() { j.cluster.Lab.Rejoin(victim); j.cliOn(victim, "resume"); j.awaitNode(victim) }},
 	})
 	j.report(results)
 	excused := 0

@@ -3,6 +3,7 @@ package chaos
 import (
 	"bufio"
 	"cmp"
+	"context"
 	"encoding/json"
 	"fmt"
 	"io"
@@ -12,27 +13,28 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/cloister-dev/cloister/client"
 	"github.com/cloister-dev/cloister/test/harness"
 )
 
-// trial is an input line of trials.mjs.
+// trial is an input line of trials.py.
 type trial struct {
 	Number   int    `json:"number"`
 	Key      string `json:"key"`
 	Image    string `json:"image"`
 	Template string `json:"template"`
-	// Bytes is the size of the upload. The command prints five Lines a second.
-	Bytes    int `json:"bytes"`
-	Lines    int `json:"lines"`
-	ExitCode int `json:"exit_code"`
+	// Size is the number of bytes that the trial uploads. Its tests have Cases cases, and fail if its solution has a Bug.
+	Size  int  `json:"size"`
+	Cases int  `json:"cases"`
+	Bug   bool `json:"bug"`
 	// Extra is "pause", "fork" or "".
 	Extra string `json:"extra"`
 }
 
-// result is an output line of trials.mjs, with the times that the test has observed.
+// result is an output line of trials.py, with the times that the test has observed.
 type result struct {
 	Number    int      `json:"number"`
 	Sandboxes []string `json:"sandboxes"`
@@ -41,8 +43,13 @@ type result struct {
 	Error string `json:"error"`
 	// Wrong means that a call succeeded with a wrong result.
 	Wrong bool `json:"wrong"`
+	// Seconds has the duration of each step. CPUSeconds is the CPU time of the compiler and the tests, as the sandbox reports it.
+	Seconds    map[string]float64 `json:"seconds"`
+	CPUSeconds float64            `json:"cpu_seconds"`
 
 	began, ended time.Time
+	// used is the meter's reading at began.
+	used cpuTimes
 }
 
 // maintenance is a step of the operator.
@@ -56,90 +63,106 @@ func (j *job) newTrial(number int) trial {
 	image := j.rng.IntN(min(j.images, 2+5*j.images*number/j.trials))
 	t := trial{
 		Number: number, Key: j.keys[jobProjects()[image%len(jobProjects())]], Image: imageName(image), Template: fmt.Sprint("task-", image),
-		Bytes: 1 + j.rng.IntN(64<<10), Lines: 1 + j.rng.IntN(10), ExitCode: j.rng.IntN(3),
+		Size: 1 + j.rng.IntN(64<<10), Cases: 1 + j.rng.IntN(10), Bug: j.rng.IntN(4) == 0,
 	}
-	switch j.rng.IntN(20) {
-	case 0, 1:
+	switch number % 20 { // not random: forks that fill a quota would wait for each other
+	case 1, 11:
 		t.Extra = "pause"
-	case 2:
+	case 6:
 		t.Extra = "fork"
-	case 3:
-		t.Bytes = 4 << 20
-	case 4:
-		t.Lines = 50
+	case 9:
+		t.Size = 4 << 20
+	case 16:
+		t.Cases = 50
 	}
 	return t
 }
 
-// startSDK starts trials.mjs. It exits after its input is closed and all trials have ended.
+// startSDK starts trials.py. It exits after its input is closed and all trials have ended.
 func (j *job) startSDK() (io.WriteCloser, io.Reader) {
-	e2e := filepath.Join(harness.Root(), "test", "e2e")
-	harness.InstallPackages(j.t, e2e)
-	return j.proxy.Pipe(j.t.Context(), "env", "E2B_DOMAIN="+jobDomain+":3002", "E2B_API_URL=https://api."+jobDomain+":3000", "NODE_EXTRA_CA_CERTS="+j.tlsFile("ca.pem"),
-		filepath.Join(e2e, "node_modules/.bin/node"), filepath.Join(e2e, "testdata/trials.mjs"))
+	return j.client.Pipe(j.t.Context(), "env", "E2B_DOMAIN="+jobDomain, "SSL_CERT_FILE="+filepath.Join(j.cluster.Servers[0].DataDir(), "tls", "bundle.pem"),
+		"no_proxy=*", "NO_PROXY=*", harness.Python(j.t, "sdk"), "-B", filepath.Join(harness.Root(), "test", "python", "sdk", "trials.py"), j.t.Name())
 }
 
-// run runs all trials, with the steps at even distances between them. Trials wait only if a step is still running when the next is due.
-func (j *job) run(steps []maintenance) []result {
+// run runs the trials, with the steps at even distances between them. It adds trials until the last step has ended, so that each step
+// happens under load.
+func (j *job) run(steps []maintenance) (results []result) {
+	ctx := j.t.Context()
 	in, out := j.startSDK()
-	results, slots, due := make([]result, j.trials), make(chan struct{}, j.workers), make(chan maintenance)
+	slots, due := make(chan struct{}, j.workers), make(chan maintenance, len(steps))
 	var mu sync.Mutex
+	var maintained atomic.Bool
 	var done sync.WaitGroup
+	j.t.Cleanup(done.Wait) // after a fatal error
+	running, stop := context.WithCancel(ctx)
+	done.Go(func() { j.meter.run(running) })
 	done.Go(func() {
 		defer close(due)
 		defer func() { _ = in.Close() }()
-		next := 0
-		for n := range j.trials {
-			if next < len(steps) && n == (2*next+1)*j.trials/(2*len(steps)) {
-				if next++; !send(j, due, steps[next-1]) {
-					return
-				}
-			}
-			if !send(j, slots, struct{}{}) {
-				return
+		for n, next := 0, 0; (n < j.trials || !maintained.Load()) && send(running, slots, struct{}{}); n++ {
+			for ; next < len(steps) && n >= (2*next+1)*j.trials/(2*len(steps)); next++ {
+				due <- steps[next]
 			}
 			mu.Lock()
-			results[n] = result{Number: n, Error: "no result", began: time.Now()}
+			results = append(results, result{Number: n, Error: "no result", began: time.Now(), used: j.meter.read()})
 			mu.Unlock()
 			_ = json.NewEncoder(in).Encode(j.newTrial(n)) // a failure leaves the trial without a result
 		}
 	})
 	done.Go(func() {
+		defer stop()
 		for lines := bufio.NewScanner(out); lines.Scan(); <-slots {
-			r := result{ended: time.Now()}
-			if err := json.Unmarshal(lines.Bytes(), &r); err != nil {
-				j.t.Errorf("the SDK printed %q", lines.Bytes())
-			}
-			if r.Error != "" { // a long job reports its failures only after an hour
-				j.t.Logf("%s: trial %d failed in %s: %s", r.ended.Format(clock), r.Number, r.Step, r.Error)
-			}
+			r := j.parseResult(lines.Bytes())
 			mu.Lock()
-			r.began = results[r.Number].began
+			r.began, r.used = results[r.Number].began, results[r.Number].used
 			results[r.Number] = r
 			mu.Unlock()
 		}
-		go func() { // if the program has crashed, the remaining trials fail
-			for range slots {
-			}
-		}()
 	})
-	for step := range due {
-		began := time.Now()
-		step.do()
-		j.t.Logf("%s to %s: %s", began.Format(clock), time.Now().Format(clock), step.name)
+	for range steps {
+		step, ok := <-due
+		if !ok {
+			j.t.Fatal("the SDK has exited")
+		}
+		j.maintain(step)
 	}
+	maintained.Store(true)
 	done.Wait()
-	close(slots)
 	return results
+}
+
+func (j *job) parseResult(line []byte) result {
+	r := result{ended: time.Now()}
+	if err := json.Unmarshal(line, &r); err != nil {
+		j.t.Errorf("the SDK printed %q", line)
+	}
+	if r.Error != "" { // a long job reports its failures only after an hour
+		j.t.Logf("%s: trial %d failed in %s: %s", r.ended.Format(clock), r.Number, r.Step, r.Error)
+	}
+	return r
+}
+
+// maintain does a step while creates wait.
+func (j *job) maintain(step maintenance) {
+	j.cluster.Wait("a waiting create", func(ctx context.Context) bool {
+		return slices.ContainsFunc(jobProjects(), func(project string) bool {
+			status, err := j.cluster.Client().WithProject(project).GetStatus(ctx)
+			return err == nil && status.Waiting != nil
+		})
+	})
+	began := time.Now()
+	step.do()
+	j.leader()
+	j.t.Logf("%s to %s: %s", began.Format(clock), time.Now().Format(clock), step.name)
 }
 
 const clock = "15:04:05.000"
 
-func send[T any](j *job, to chan<- T, v T) bool {
+func send[T any](ctx context.Context, to chan<- T, v T) bool {
 	select {
 	case to <- v:
 		return true
-	case <-j.t.Context().Done():
+	case <-ctx.Done():
 		return false
 	}
 }
@@ -147,9 +170,10 @@ func send[T any](j *job, to chan<- T, v T) bool {
 // variable matches the IDs and numbers in an error.
 var variable = regexp.MustCompile(`\b[\w-]*\d[\w-]*\b|\b[a-z]{20}\b`)
 
-// report logs the number of trials by outcome, and the duration of each fifth of the job.
+// report logs the number of trials by outcome, the longest call of each step, and the cost of each fifth of the job.
 func (j *job) report(results []result) {
 	counts, took := map[string]int{}, make([]time.Duration, 0, len(results))
+	longest := map[string]float64{}
 	var end time.Time
 	for _, r := range results {
 		outcome := "passed"
@@ -157,6 +181,9 @@ func (j *job) report(results []result) {
 			outcome = fmt.Sprintf("failed in %s: %.160s", r.Step, variable.ReplaceAllString(r.Error, "N"))
 		}
 		counts[outcome]++
+		for step, seconds := range r.Seconds {
+			longest[step] = max(longest[step], seconds)
+		}
 		if took = append(took, r.ended.Sub(r.began)); r.ended.After(end) {
 			end = r.ended
 		}
@@ -168,11 +195,32 @@ func (j *job) report(results []result) {
 	slices.Sort(took)
 	round := func(d time.Duration) time.Duration { return d.Round(100 * time.Millisecond) }
 	j.t.Logf("%d trials in %s; p50 %s, p99 %s%s", len(results), round(end.Sub(results[0].began)), round(took[len(took)/2]), round(took[len(took)*99/100]), &table)
-	var fifths [5]time.Duration
-	for i := range fifths {
-		fifths[i] = round(results[(i+1)*len(results)/5-1].began.Sub(results[i*len(results)/5].began))
+	table.Reset()
+	for _, step := range slices.Sorted(maps.Keys(longest)) {
+		fmt.Fprintf(&table, "\n%6.1f  %s", longest[step], step)
 	}
-	j.t.Logf("the fifths took %v; the last %.2f times as long as the second", fifths, fifths[4].Seconds()/fifths[1].Seconds())
+	j.t.Logf("the longest call of each step, in seconds:%s", &table)
+	j.reportFifths(results)
+}
+
+// reportFifths shows whether the job slows down, and what then takes more time.
+func (j *job) reportFifths(results []result) {
+	var table strings.Builder
+	var took [5]time.Duration
+	for i := range took {
+		part := results[i*len(results)/5 : (i+1)*len(results)/5]
+		first, last, tests := &part[0], &part[len(part)-1], 0.0
+		for n := range part {
+			tests += part[n].CPUSeconds / float64(len(part))
+		}
+		perTrial := func(from, to float64) float64 { return (to - from) / float64(len(part)-1) }
+		took[i] = last.began.Sub(first.began)
+		a, b := first.used, last.used
+		fmt.Fprintf(&table, "\n%5d %9s %6.2f %8.2f %6.2f %6.2f %7.2f", i+1, took[i].Round(time.Second),
+			perTrial(a.busy, b.busy), perTrial(a.daemons, b.daemons), tests, perTrial(a.idle, b.idle), perTrial(a.stolen, b.stolen))
+	}
+	j.t.Logf("the last fifth took %.2f times as long as the second; CPU seconds per trial:\nfifth  duration   busy  daemons  tests   idle  stolen%s",
+		took[4].Seconds()/took[1].Seconds(), &table)
 }
 
 // fail reports a failed trial, and the events and log lines of its sandboxes for the first few.
@@ -196,5 +244,5 @@ func (j *job) fail(r result) {
 }
 
 func (j *job) hosts() []*harness.Machine {
-	return slices.Concat(j.cluster.Servers, j.cluster.Proxies, j.cluster.Nodes)
+	return slices.Concat(j.cluster.Servers, j.cluster.Nodes)
 }
