@@ -123,6 +123,8 @@ type daemon struct {
 	addsTools atomic.Bool
 	// stopping is set once the daemon is shutting down.
 	stopping atomic.Bool
+	// commandsDeadline, if not nil, is how long a stop waits for the SDKs' open commands.
+	commandsDeadline atomic.Pointer[time.Time]
 	// hostStops is set if the daemon stops because its host does.
 	hostStops atomic.Bool
 	metrics   *prometheus.Registry

@@ -173,6 +173,7 @@ func (d *daemon) socketHandler() http.Handler {
 	}
 	mux.HandleFunc("POST "+client.LocalTargetsPath, d.pool.ServeTargets)
 	mux.Handle("GET "+upgrade.Path, upgrades{d}.newAgent())
+	upgrade.HandleDeferStop(mux, d.commandsDeadline.Store)
 	if d.group == nil { // otherwise the leader serves them
 		d.handleRootRoutes(mux, d.server)
 	}

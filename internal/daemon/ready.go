@@ -18,6 +18,9 @@ import (
 // shutdownNoticeTimeout is how long a stopping node or proxy tries to notify the server.
 const shutdownNoticeTimeout = 2 * time.Second
 
+// commandsPollInterval is how often a stopping daemon counts the open commands.
+const commandsPollInterval = 100 * time.Millisecond
+
 // isReady reports whether the process should receive requests: it has started, is not stopping, and, if it is a joined proxy, has the
 // routing table.
 func (d *daemon) isReady() bool {
@@ -27,6 +30,9 @@ func (d *daemon) isReady() bool {
 // announceShutdown announces the shutdown before the listeners close. It fails /readyz and, on a member, notifies the server.
 func (d *daemon) announceShutdown(ctx context.Context) {
 	d.stopping.Store(true)
+	if d.proxy != nil {
+		d.proxy.handler.DismissClients() // a load balancer cannot move the connections that clients keep alive
+	}
 	if d.group != nil {
 		d.group.retire(ctx)
 	}
@@ -59,23 +65,32 @@ func (d *daemon) drainCalls(ctx context.Context) {
 	d.member.calls.Drain(ctx)
 }
 
-// linger delays a joined proxy's shutdown after depart, so that load balancers that poll /readyz remove it before its listener closes. It
-// returns early on a signal or when ctx is done.
+// linger delays a proxy's shutdown after announceShutdown. A joined proxy first lets the load balancers that poll /readyz remove it.
+// linger returns early on a signal or when ctx is done.
 func (d *daemon) linger(ctx context.Context) {
-	if d.proxy == nil || d.proxy.table == nil || d.cfg.ProxyDrainDelay == 0 {
+	if d.proxy == nil {
 		return
 	}
-	again := make(chan os.Signal, 1)
-	signal.Notify(again, os.Interrupt, syscall.SIGTERM)
-	defer signal.Stop(again)
-	d.log.InfoContext(ctx, "accepting connections until proxy-drain-delay has passed; send another signal to stop now", slog.Duration("for", d.cfg.ProxyDrainDelay))
-	wait := time.NewTimer(d.cfg.ProxyDrainDelay)
-	defer wait.Stop()
-	select {
-	case <-ctx.Done():
-	case <-again:
-	case <-wait.C:
+	ctx, stop := signal.NotifyContext(ctx, os.Interrupt, syscall.SIGTERM)
+	defer stop()
+	if d.proxy.table != nil && d.cfg.ProxyDrainDelay > 0 {
+		d.log.InfoContext(ctx, "accepting connections until proxy-drain-delay has passed; send another signal to stop now", slog.Duration("for", d.cfg.ProxyDrainDelay))
+		sleepUntil(ctx, time.Now().Add(d.cfg.ProxyDrainDelay))
 	}
+	if deadline := d.commandsDeadline.Load(); deadline != nil && !d.hostStops.Load() && d.openCommands() > 0 {
+		d.log.InfoContext(ctx, "waiting for open commands; send another signal to stop now", slog.Time("until", *deadline))
+		d.systemd.extendStop(max(time.Until(*deadline), 0)+StopTimeout(d.cfg), "waiting for open commands")
+		for d.openCommands() > 0 && time.Now().Before(*deadline) && sleepUntil(ctx, time.Now().Add(commandsPollInterval)) {
+		}
+	}
+}
+
+// openCommands returns the number of SDK commands that a stop would fail.
+func (d *daemon) openCommands() int {
+	if d.proxy == nil {
+		return d.handover.Commands()
+	}
+	return d.handover.Commands() + d.proxy.handler.Commands()
 }
 
 // proxySelf returns the status that a joined proxy reports to the server.

@@ -64,10 +64,7 @@ func (d upgrades) describe(st *upgrade.Status) {
 	case !d.isReady():
 		st.Unready = "the daemon is not ready"
 	}
-	st.Host.Commands = new(d.handover.Commands())
-	if d.proxy != nil {
-		*st.Host.Commands += d.proxy.handler.Commands()
-	}
+	st.Host.Commands = new(d.openCommands())
 	if d.node == nil || d.node.vms == nil {
 		return
 	}

@@ -60,6 +60,7 @@ func (dc commands) downCommand() *cobra.Command {
 		if os.Geteuid() != 0 {
 			return errors.New("`cloister down` stops root processes: run it as root (sudo cloister down)")
 		}
+		deadline := time.Now().Add(waitCommands)
 		if err := dc.awaitCommands(c.Context(), s, waitCommands); err != nil {
 			return err
 		}
@@ -71,6 +72,9 @@ func (dc commands) downCommand() *cobra.Command {
 		}
 		if save {
 			return dc.saveAndStop(c, s, wait)
+		}
+		if left := time.Until(deadline); left > 0 && upgrade.DeferStop(c.Context(), s.DataDir, left) {
+			wait += left
 		}
 		return dc.stopAndWarn(c.Context(), s, wait)
 	}

@@ -3,6 +3,8 @@ package upgrade
 import (
 	"context"
 	"fmt"
+	"net/http"
+	"net/url"
 	"time"
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
@@ -24,6 +26,29 @@ func OpenCommands(n int) string {
 // Errors: ErrConflict if some are still open.
 func AwaitCommands(ctx context.Context, dataDir string, timeout time.Duration, notify func(string)) error {
 	return localAgent(dataDir).awaitCommands(ctx, timeout, notify)
+}
+
+const deferStopPath = "/daemon/defer-stop"
+
+// DeferStop makes the local daemon's next stop wait for open commands, for at most timeout from now. It covers those that start after
+// AwaitCommands has returned. It reports whether the daemon has accepted, which one before 0.6 does not.
+func DeferStop(ctx context.Context, dataDir string, timeout time.Duration) bool {
+	ctx, cancel := context.WithTimeout(ctx, statusTimeout)
+	defer cancel()
+	return local(dataDir, deferStopPath).call(ctx, http.MethodPost, url.Values{"timeout": {timeout.String()}}, nil, &struct{}{}) == nil
+}
+
+// HandleDeferStop passes the deadline of DeferStop to set. Only root may reach mux.
+func HandleDeferStop(mux *http.ServeMux, set func(deadline *time.Time)) {
+	mux.HandleFunc("POST "+deferStopPath, func(w http.ResponseWriter, r *http.Request) {
+		timeout, err := time.ParseDuration(r.URL.Query().Get("timeout"))
+		if err != nil {
+			http.Error(w, err.Error(), http.StatusBadRequest)
+			return
+		}
+		set(new(time.Now().Add(timeout)))
+		_, _ = w.Write([]byte("{}")) // the client may have disconnected
+	})
 }
 
 func (e endpoint) awaitCommands(ctx context.Context, timeout time.Duration, notify func(string)) error {
