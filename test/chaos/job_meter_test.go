@@ -16,8 +16,12 @@ import (
 // ticksPerSecond is the unit of the CPU times in /proc.
 const ticksPerSecond = 100
 
-// cpuTimes are totals in seconds. busy, idle and stolen are those of the test host, and busy includes daemons.
-type cpuTimes struct{ busy, daemons, idle, stolen float64 }
+// reading has total CPU times in seconds. busy, idle and stolen are those of the test host, and busy includes daemons.
+type reading struct {
+	busy, daemons, idle, stolen float64
+	// guests counts the sandboxes that have a process, including warm ones.
+	guests int
+}
 
 // meter measures CPU time. It samples the daemons, because restarts and reloads replace their processes.
 type meter struct {
@@ -26,6 +30,7 @@ type meter struct {
 	// running has the latest CPU time of each daemon by PID, and exited the sum of the others.
 	running map[int]float64
 	exited  float64
+	guests int
 }
 
 func (m *meter) watch(host *harness.Machine) {
@@ -35,20 +40,31 @@ func (m *meter) watch(host *harness.Machine) {
 }
 
 func (m *meter) run(ctx context.Context) {
-	for pause(ctx, time.Second) {
-		m.read()
+	for n := 0; pause(ctx, time.Second); n++ {
+		if m.read(); n%10 == 0 {
+			m.countGuests()
+		}
 	}
 }
 
-func (m *meter) read() cpuTimes {
+func (m *meter) countGuests() {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.guests = 0
+	for _, guests := range sentries(m.hosts) {
+		m.guests += len(guests)
+	}
+}
+
+func (m *meter) read() reading {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.running == nil {
 		m.running = map[int]float64{}
 	}
 	for _, host := range m.hosts {
-		if holder, runs := datadir.HolderOf(host.DataDir()); runs {
-			m.running[holder.PID] += 0
+		if holder, runs := datadir.HolderOf(host.DataDir()); runs && m.running[holder.PID] == 0 {
+			m.running[holder.PID] = 0 // a new process
 		}
 	}
 	daemons := m.exited
@@ -65,7 +81,7 @@ func (m *meter) read() cpuTimes {
 	}
 	const user, nice, system, idle, iowait, irq, softirq, steal = 0, 1, 2, 3, 4, 5, 6, 7 // proc_stat(5)
 	s := secondsIn("/proc/stat", "cpu ")
-	return cpuTimes{s[user] + s[nice] + s[system] + s[irq] + s[softirq], daemons, s[idle] + s[iowait], s[steal]}
+	return reading{s[user] + s[nice] + s[system] + s[irq] + s[softirq], daemons, s[idle] + s[iowait], s[steal], m.guests}
 }
 
 // secondsIn converts the fields that follow a mark in a file's first line from ticks. It returns none if the file does not exist.

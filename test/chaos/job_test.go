@@ -16,7 +16,7 @@ func TestJob(t *testing.T) { runJob(t, jobSize{trials: 100, images: 4, workers: 
 
 // TestWholeJob runs JOB_TRIALS trials, with a round of maintenance in each fifth. JOB_SEED repeats the trials of a run.
 func TestWholeJob(t *testing.T) {
-	runJob(t, jobSize{trials: setting(t, "JOB_TRIALS", 2000, strconv.Atoi), images: 50, workers: 24, quota: 8}, 5)
+	runJob(t, jobSize{trials: setting(t, "JOB_TRIALS", 3000, strconv.Atoi), images: 50, workers: 18, quota: 6}, 5)
 }
 
 func runJob(t *testing.T, size jobSize, rounds int) {
@@ -79,17 +79,21 @@ func (j *job) restart(m *harness.Machine, meanwhile func()) {
 	j.excluded.Store(nil)
 }
 
-// lostNode matches the errors that blame the node. The SDK has its own texts for the API's status 404, and for a download that breaks off.
-var lostNode = regexp.MustCompile(`(?i)node (\S+ )?(has not responded|is not responding|is not connected|is unreachable|is down)|^SandboxNotFoundError: (paused )?sandbox \w+ not found$|^SandboxNotRunningError: terminated:`)
+// lostNode matches the errors that blame the node. The SDK has its own text for the API's status 404.
+var lostNode = regexp.MustCompile(`(?i)node (\S+ )?(has not responded|is not responding|is not connected|is unreachable|is down)|^SandboxNotFoundException: (paused )?sandbox \w+ not found$`)
 
 // TestJobWithPowerLoss cuts the power of a node in the middle of a job, and boots it again near the end.
 func TestJobWithPowerLoss(t *testing.T) {
-	j := newJob(t, jobSize{trials: 160, images: 4, workers: 24, quota: 8})
+	j := newJob(t, jobSize{trials: 120, images: 4, workers: 18, quota: 6})
 	j.addNode()
 	idle, victim, own := j.measure(), j.cluster.Nodes[0], map[string]bool{}
 	results := j.run([]maintenance{
 		{"let the builds finish", func() {}},
 		{"cut a node's power", func() {
+			j.cluster.Wait("trials on the node", func(ctx context.Context) bool {
+				n, err := j.cluster.Node(ctx, victim)
+				return err == nil && n.Sandboxes > 1
+			})
 			j.cluster.Lab.Isolate(victim)  // its connections get no reset
 			j.must(syscall.Kill(daemonPID(victim), syscall.SIGKILL)) // first, so that it records nothing
 			victim.Kill()

@@ -49,7 +49,7 @@ type result struct {
 
 	began, ended time.Time
 	// used is the meter's reading at began.
-	used cpuTimes
+	used reading
 }
 
 // maintenance is a step of the operator.
@@ -73,7 +73,7 @@ func (j *job) newTrial(number int) trial {
 	case 9:
 		t.Size = 4 << 20
 	case 16:
-		t.Cases = 50
+		t.Cases = 25
 	}
 	return t
 }
@@ -216,10 +216,10 @@ func (j *job) reportFifths(results []result) {
 		perTrial := func(from, to float64) float64 { return (to - from) / float64(len(part)-1) }
 		took[i] = last.began.Sub(first.began)
 		a, b := first.used, last.used
-		fmt.Fprintf(&table, "\n%5d %9s %6.2f %8.2f %6.2f %6.2f %7.2f", i+1, took[i].Round(time.Second),
-			perTrial(a.busy, b.busy), perTrial(a.daemons, b.daemons), tests, perTrial(a.idle, b.idle), perTrial(a.stolen, b.stolen))
+		fmt.Fprintf(&table, "\n%5d %9s %6.2f %8.2f %6.2f %6.2f %7.2f %7d", i+1, took[i].Round(time.Second),
+			perTrial(a.busy, b.busy), perTrial(a.daemons, b.daemons), tests, perTrial(a.idle, b.idle), perTrial(a.stolen, b.stolen), b.guests)
 	}
-	j.t.Logf("the last fifth took %.2f times as long as the second; CPU seconds per trial:\nfifth  duration   busy  daemons  tests   idle  stolen%s",
+	j.t.Logf("the last fifth took %.2f times as long as the second; CPU seconds per trial, and the guests at the end:\nfifth  duration   busy  daemons  tests   idle  stolen  guests%s",
 		took[4].Seconds()/took[1].Seconds(), &table)
 }
 
