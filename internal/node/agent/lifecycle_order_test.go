@@ -322,6 +322,27 @@ func TestWaitingForkDoesNotDelayADrain(t *testing.T) {
 	})
 }
 
+func TestDrainFailsNoWaitingFork(t *testing.T) {
+	t.Parallel()
+	withWorld(t, 2, func(w *world) {
+		id, other := w.start(), w.start()
+		w.setQuota(3) // for one of the forks
+		w.requests.Go(func() {
+			forks, err := w.Sandboxes.Fork(w.t.Context(), id, sandboxes.ForkRequest{Count: 2, Timeout: time.Hour})
+			if len(sandboxes.ForkIDs(forks)) != 2 {
+				w.t.Errorf("got %+v, %v; want two forks", forks, err)
+			}
+		})
+		w.pass(5 * time.Second)
+		w.drain(w.home(id))
+		w.check(w.Sandboxes.Kill(w.t.Context(), other))
+		w.pass(5 * time.Second)
+		if _, use := w.Server.Cluster.Quotas.Of(""); use.Sandboxes != 3 {
+			w.t.Errorf("%d sandboxes run; want the source and its forks", use.Sandboxes)
+		}
+	})
+}
+
 func TestStopFailsAWaitingForkAsAWhole(t *testing.T) {
 	t.Parallel()
 	withWorld(t, 1, func(w *world) {

@@ -8,12 +8,14 @@ import (
 	"log/slog"
 	"maps"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/sync/errgroup"
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
+	"github.com/cloister-dev/cloister/internal/lib/retry"
 	agentv1 "github.com/cloister-dev/cloister/internal/rpc/gen/agent/v1"
 	"github.com/cloister-dev/cloister/internal/rpc/wire"
 	"github.com/cloister-dev/cloister/internal/server/cluster"
@@ -41,6 +43,8 @@ const (
 	forkPrefix = "fork-"
 	// maxConcurrentForks limits the concurrent creates of one call.
 	maxConcurrentForks = 32
+	// departurePoll is how often displaced forks check whether their source has moved.
+	departurePoll = 250 * time.Millisecond
 )
 
 // Fork is the result of one fork: a running sandbox or an error.
@@ -62,6 +66,7 @@ func ForkIDs(forks []Fork) []string {
 
 // Fork copies a running sandbox with its processes, memory, files, metadata, environment and outbound rules. The source continues to run.
 // Each fork succeeds or fails independently. If the caller cancels, Fork kills the forks that it has started.
+// If the source's node is drained while forks wait for room, Fork kills the others too, and starts again after the source has moved.
 // Errors of the whole call: ErrInvalid, ErrNotFound, ErrConflict for a sandbox that is paused, or whose forks could start only on a cordoned node,
 // ErrUnavailable.
 func (c *Manager) Fork(ctx context.Context, id types.SandboxID, req ForkRequest) ([]Fork, error) {
@@ -73,6 +78,35 @@ func (c *Manager) Fork(ctx context.Context, id types.SandboxID, req ForkRequest)
 			return nil, err
 		}
 	}
+	ctx = cluster.WithArrival(ctx)
+	for began := time.Now(); ; {
+		f := &forkSpec{began: began}
+		forks, err := c.forkOnce(ctx, id, req, f)
+		if !errors.Is(err, errDisplaced) {
+			return forks, err
+		}
+		if !c.awaitDeparture(ctx, f) {
+			return nil, fmt.Errorf("fork sandbox %s: %w", id, ctx.Err())
+		}
+	}
+}
+
+// errDisplaced means that waiting forks have given way to a drain, and that the call can start again once the source has moved.
+var errDisplaced = errors.New("the source's node is draining")
+
+// awaitDeparture waits until the source has left its node, or that node's drain or the forks' wait is over. It reports false if ctx is done.
+func (c *Manager) awaitDeparture(ctx context.Context, f *forkSpec) bool {
+	for home := f.source.NodeID; retry.Wait(ctx, departurePoll); {
+		box, _ := c.cluster.Index.Get(f.source.ID)
+		if box.NodeID != home || box.State.Ended() || !c.cluster.Nodes.IsDraining(home) || time.Now().After(f.waitUntil) {
+			return true
+		}
+	}
+	return false
+}
+
+// forkOnce saves the source, completes f, and starts the forks. After an error, no fork and no checkpoint remains.
+func (c *Manager) forkOnce(ctx context.Context, id types.SandboxID, req ForkRequest, f *forkSpec) ([]Fork, error) {
 	h, err := c.cluster.ResolveSteady(ctx, id)
 	if err != nil {
 		return nil, err
@@ -95,8 +129,8 @@ func (c *Manager) Fork(ctx context.Context, id types.SandboxID, req ForkRequest)
 	defer volumes.Release(nil)
 	caller := ctx
 	wait, _ := c.ownWait(&h.Sandbox)
-	waitUntil := time.Now().Add(wait)
-	ctx, cancel := context.WithTimeout(cluster.WithArrival(ctx), wait+h.Sandbox.Resources.SaveTimeout(c.cluster.Limits.CreateDeadline))
+	f.source, f.waitUntil = &h.Sandbox, f.began.Add(wait)
+	ctx, cancel := context.WithTimeout(ctx, max(time.Until(f.waitUntil), 0)+h.Sandbox.Resources.SaveTimeout(c.cluster.Limits.CreateDeadline))
 	defer cancel()
 	saved := forkPrefix + templates.NewBuildID()
 	defer c.saving.begin(saved)()
@@ -106,10 +140,10 @@ func (c *Manager) Fork(ctx context.Context, id types.SandboxID, req ForkRequest)
 	}
 	defer c.cluster.Nodes.Reserve(h.Sandbox.NodeID, types.Resources{}, false).Release(nil) // a drain must wait for the checkpoint
 	defer c.removeForkCheckpoint(ctx, h.Sandbox.NodeID, saved)
-	msg := forkMessage(h.Sandbox, point, req.Timeout)
-	msg.Metadata, msg.OwnToken = c.withCommandText(h.Sandbox.Project, types.StampOwner(ctx, msg.GetMetadata())), c.ownTokens()
-	forks := c.startForks(ctx, &forkSpec{source: &h.Sandbox, msg: msg, waitUntil: waitUntil}, &inject, req.Count)
-	if err := cmp.Or(caller.Err(), c.stopError(forks)); err != nil {
+	f.msg = forkMessage(h.Sandbox, point, req.Timeout)
+	f.msg.Metadata, f.msg.OwnToken = c.withCommandText(h.Sandbox.Project, types.StampOwner(ctx, f.msg.GetMetadata())), c.ownTokens()
+	forks := c.startForks(ctx, f, &inject, req.Count)
+	if err := cmp.Or(caller.Err(), c.stopError(forks), f.drainError(forks)); err != nil {
 		c.killForks(context.WithoutCancel(ctx), id, forks)
 		return nil, fmt.Errorf("fork sandbox %s: %w", id, err)
 	}
@@ -165,9 +199,21 @@ func forkMessage(box types.Sandbox, p *agentv1.Checkpoint, timeout time.Duration
 
 // forkSpec is what the forks of one call share.
 type forkSpec struct {
-	source    *types.Sandbox
-	msg       *agentv1.CreateRequest
-	waitUntil time.Time
+	source           *types.Sandbox
+	msg              *agentv1.CreateRequest
+	began, waitUntil time.Time
+	// drained is set once a drain has ended the wait of a fork.
+	drained atomic.Bool
+}
+
+// drainError returns errDisplaced if a fork was refused because a drain has ended its wait. A source with volumes may never move.
+func (f *forkSpec) drainError(forks []Fork) error {
+	for i := range forks {
+		if isRefusal(forks[i].Err) && f.drained.Load() && len(f.source.Volumes) == 0 {
+			return errDisplaced
+		}
+	}
+	return nil
 }
 
 // startForks starts no further fork once ctx is canceled. It waits for those in flight until ctx's deadline, so that their IDs are known.
@@ -212,7 +258,13 @@ func (c *Manager) forkInTurn(ctx context.Context, f *forkSpec, attempt func(*roo
 	if err != nil || len(f.source.Volumes) > 0 {
 		ask.Resources, ask.Only = f.source.Resources, home
 	}
-	t := turn{rank: waitqueue.Create, wait: wait, quota: createQuota(f.msg), nodes: &ask, moot: func() bool { return c.cluster.Nodes.IsDraining(home) }}
+	t := turn{rank: waitqueue.Create, wait: wait, quota: createQuota(f.msg), nodes: &ask}
+	t.moot = func() bool {
+		if c.cluster.Nodes.IsDraining(home) {
+			f.drained.Store(true)
+		}
+		return f.drained.Load()
+	}
 	t.take = func(into *cluster.Reservation, held waitqueue.Held) waitqueue.Result {
 		if ask.Only == "" && c.cluster.Nodes.CheckSchedulable(home) != nil {
 			return takeAnywhere(ask, into, held)
