@@ -126,8 +126,8 @@ func (j *job) findLeaks(idle usage) error {
 		errs = append(errs, checkImages(m))
 		saved := checkpoints(m)
 		maps.DeleteFunc(saved, func(name string, _ time.Duration) bool { return strings.HasPrefix(name, partialPrefix) }) // they expire
-		node, _ := j.cluster.Node(j.t.Context(), m) // after an error, no guest counts as warm
-		warm := min(node.Warm, config.Default().PoolMin) // of the default template, which is in use since the first sandbox
+		node, _ := j.cluster.Node(j.t.Context(), m)                                                                       // after an error, no guest counts as warm
+		warm := min(node.Warm, config.Default().PoolMin)                                                                  // of the default template, which is in use since the first sandbox
 		if guests := sentries([]*harness.Machine{m})[m.Name]; len(guests) > warm || len(saved) > 0 {
 			errs = append(errs, fmt.Errorf("%s has the guests %v and the checkpoints %v", m.Name, guests, saved))
 		}

@@ -30,7 +30,7 @@ type meter struct {
 	// running has the latest CPU time of each daemon by PID, and exited the sum of the others.
 	running map[int]float64
 	exited  float64
-	guests int
+	guests  int
 }
 
 func (m *meter) watch(host *harness.Machine) {

@@ -94,7 +94,7 @@ func TestJobWithPowerLoss(t *testing.T) {
 				n, err := j.cluster.Node(ctx, victim)
 				return err == nil && n.Sandboxes > 1
 			})
-			j.cluster.Lab.Isolate(victim)  // its connections get no reset
+			j.cluster.Lab.Isolate(victim)                            // its connections get no reset
 			j.must(syscall.Kill(daemonPID(victim), syscall.SIGKILL)) // first, so that it records nothing
 			victim.Kill()
 			records, err := readJournal(t.Context(), victim, t.TempDir())

@@ -231,9 +231,11 @@ func (j *job) fail(r result) {
 		return
 	}
 	for _, id := range r.Sandboxes {
-		events, _ := j.cluster.Client().ListEvents(j.t.Context(), client.ListEventsOptions{SandboxID: id})
-		for _, e := range events {
-			j.t.Logf("  %s %s on %s: %s", e.Time.Format(clock), e.Type, e.NodeID, e.Message)
+		for _, project := range jobProjects() {
+			events, _ := j.cluster.Client().WithProject(project).ListEvents(j.t.Context(), client.ListEventsOptions{SandboxID: id})
+			for _, e := range events {
+				j.t.Logf("  %s %s on %s: %s", e.Time.Format(clock), e.Type, e.NodeID, e.Message)
+			}
 		}
 		for _, m := range j.hosts() {
 			for _, line := range m.LogLines(id, 10) {
