@@ -103,14 +103,15 @@ func (j *job) cleanUp(idle usage) {
 			}
 		}
 	}
-	began := time.Now()
-	for j.findLeaks(idle) != nil && time.Since(began) < staleAfter && pause(ctx, 2*time.Second) {
+	began, leaks := time.Now(), j.findLeaks(idle)
+	for leaks != nil && time.Since(began) < staleAfter && pause(ctx, 2*time.Second) {
+		leaks = j.findLeaks(idle)
 	}
 	for _, m := range j.hosts() {
 		j.t.Logf("%s after %s: %+v; idle: %+v", m.Name, time.Since(began).Round(time.Second), usageOf(m), idle)
 	}
-	if err := j.findLeaks(idle); err != nil {
-		j.t.Error(err)
+	if leaks != nil {
+		j.t.Error(leaks)
 	}
 }
 
