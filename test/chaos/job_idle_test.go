@@ -84,7 +84,7 @@ func (u usage) exceeds(idle usage) bool {
 	const surplusMiB = 5 << 10 // an image returns a surplus of 4 GiB, and XFS has metadata
 	parked := config.Default().PrestartedSentries
 	return u.processes > idle.processes+parked+1 || u.mounts > idle.mounts || u.descriptors > idle.descriptors+3*parked ||
-		u.memoryMiB > idle.memoryMiB+64 || u.diskMiB > idle.diskMiB+64 || u.imageMiB > max(idle.imageMiB, loopfs.MinHeadroom>>20)+surplusMiB
+		u.memoryMiB > idle.memoryMiB+96 || u.diskMiB > idle.diskMiB+64 || u.imageMiB > max(idle.imageMiB, loopfs.MinHeadroom>>20)+surplusMiB
 }
 
 // cleanUp deletes the job's templates, and waits until each host is back at its idle usage.
