@@ -149,7 +149,7 @@ func TestInspect(t *testing.T) {
 results = json.load(sys.stdin)["results"]
 assert (results["completed_samples"], results["scores"][0]["metrics"]["accuracy"]["value"]) == (3, 1), results'
 rm -r logs`
-	const samples = `[f"inspect-shell-tasks-{id}" for id in read_eval_log(next(Path("logs").glob("*.eval"))).eval.dataset.sample_ids]`
+	const samples = `[f"inspect-shell_tasks-{id}" for id in read_eval_log(next(Path("logs").glob("*.eval"))).eval.dataset.sample_ids]`
 	f.run(f.guide("Inspect"), f.records("Inspect", samples, "name", "from inspect_ai.log import read_eval_log"), perfect, f.example("Inspect task"), "mv examples/logs .", perfect, `pytest "$TESTS"`)
 }
 
