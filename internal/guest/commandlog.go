@@ -13,8 +13,12 @@ import (
 	"github.com/cloister-dev/cloister/internal/rpc/gen/envd/process"
 )
 
-// deadlineMargin is how much earlier than the agent a client can reach a command's timeout, and kill the sandbox.
-const deadlineMargin = time.Second
+const (
+	// deadlineMargin is how much earlier than the agent a client can reach a command's timeout, and kill the sandbox.
+	deadlineMargin = time.Second
+	// noSpaceText is how programs report ENOSPC. The node's samples miss a disk that is full only briefly.
+	noSpaceText = "o space left on device"
+)
 
 // commandLog records the commands that clients start, for the sandbox's record.
 type commandLog struct {
@@ -31,16 +35,21 @@ type loggedCommand struct {
 	activity.Command
 
 	deadline time.Time // zero if there is none
+	// stream is that of the client that has started it.
+	stream *subscriber
 }
 
-func (l *commandLog) begin(config *process.ProcessConfig, deadline time.Time) *loggedCommand {
-	c := &loggedCommand{activity.Command{StartedAt: time.Now(), Running: true, Text: commandText(config)}, deadline}
+func (l *commandLog) begin(config *process.ProcessConfig, deadline time.Time, stream *subscriber) *loggedCommand {
+	c := &loggedCommand{activity.Command{StartedAt: time.Now(), Running: true, Text: commandText(config)}, deadline, stream}
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.boot == "" {
 		l.boot, l.running = rand.Text(), map[*loggedCommand]struct{}{}
 	}
 	if len(l.latest) == activity.MaxCommands {
+		if l.latest[0].stream.abandoned() {
+			l.ended.Disconnected++
+		}
 		l.latest = slices.Delete(l.latest, 0, 1)
 	}
 	l.running[c], l.latest = struct{}{}, append(l.latest, c)
@@ -69,7 +78,16 @@ func (l *commandLog) end(p *proc) {
 	if p.status.Signaled() {
 		c.ExitCode = 128 + int(p.status.Signal())
 	}
-	l.ended.Count(&c.Command)
+	if l.ended.Count(&c.Command); p.noSpace.Load() {
+		l.ended.NoSpace++
+	}
+}
+
+// uploadFailed records an upload for which the disk had no space.
+func (l *commandLog) uploadFailed() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.ended.NoSpace++
 }
 
 func (l *commandLog) reset() {
@@ -88,7 +106,9 @@ func (l *commandLog) read() *activity.CommandLog {
 		out.Count(&c.Command)
 	}
 	for _, c := range l.latest {
-		out.Latest = append(out.Latest, c.Command)
+		if out.Latest = append(out.Latest, c.Command); c.stream.abandoned() {
+			out.Disconnected++
+		}
 	}
 	return out
 }

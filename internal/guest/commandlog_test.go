@@ -4,6 +4,7 @@ import (
 	"context"
 	"net/http"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/cloister-dev/cloister/internal/core/activity"
@@ -56,9 +57,43 @@ func TestCommandLog(t *testing.T) {
 func TestCommandLogIsLimited(t *testing.T) {
 	var l commandLog
 	for range activity.MaxCommands + 7 {
-		l.end(&proc{logged: l.begin(&process.ProcessConfig{Cmd: "true"}, time.Time{})})
+		l.end(&proc{logged: l.begin(&process.ProcessConfig{Cmd: "true"}, time.Time{}, (&hub{}).subscribe(0, false))})
 	}
 	if got := l.read(); got.Total != activity.MaxCommands+7 || len(got.Latest) != activity.MaxCommands {
 		t.Errorf("%d commands, %d of them listed", got.Total, len(got.Latest))
+	}
+}
+
+func TestCommandLogNoticesAFullDisk(t *testing.T) {
+	a := newAgent(t)
+	a.run(t, "echo No space left on device") // as in a log that a command prints
+	a.run(t, "/bin/echo x >/dev/full; /bin/echo x >/dev/full; true")
+	if log := a.commands(t, ""); log.NoSpace != 1 {
+		t.Errorf("%+v; want one command without space", log)
+	}
+}
+
+func TestCommandLogNoticesALostClient(t *testing.T) {
+	for name, tt := range map[string]struct {
+		after func(*subscriber)
+		want  int64
+	}{
+		"its proxy has stopped": {func(*subscriber) {}, 1},
+		"it has disconnected":   {(*subscriber).release, 0},
+		"it has continued":      {func(s *subscriber) { _, _ = s.attach(0) }, 0},
+		"the call is evicted":   {func(s *subscriber) { time.Sleep(retention); s.release() }, 1},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			var l commandLog
+			sub := (&hub{}).subscribe(0, true)
+			l.begin(&process.ProcessConfig{}, time.Time{}, sub)
+			r, err := sub.attach(0)
+			must(t, err)
+			r.close()
+			tt.after(sub)
+			if time.Sleep(time.Second); l.read().Disconnected != tt.want {
+				t.Errorf("%s: %+v", name, l.read())
+			}
+		})
 	}
 }

@@ -1,6 +1,7 @@
 package guest
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -37,6 +38,8 @@ type proc struct {
 	config *process.ProcessConfig
 	hub    *hub
 	logged *loggedCommand
+	// noSpace means that its standard error has reported a full disk.
+	noSpace atomic.Bool
 
 	stdin   *input   // nil if standard input is /dev/null
 	tty     *os.File // nil unless the process has a terminal
@@ -171,6 +174,9 @@ func (p *proc) copyOut(i int) {
 		n, err := f.Read(buf)
 		if n > 0 {
 			p.hub.publish(kind, buf[:n])
+		}
+		if kind == kindStderr && bytes.Contains(buf[:n], []byte(noSpaceText)) {
+			p.noSpace.Store(true)
 		}
 		if err != nil {
 			return // EOF, a terminal without processes, or the deadline

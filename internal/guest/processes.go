@@ -50,7 +50,7 @@ func (t *processes) start(ctx context.Context, c *command) (*subscriber, error) 
 	p.hub = &hub{pid: p.pid}
 	sub := p.hub.subscribe(0, attemptOf(ctx) != nil)
 	deadline, limited := ctx.Deadline()
-	if p.logged = t.commands.begin(c.config, deadline); limited {
+	if p.logged = t.commands.begin(c.config, deadline, sub); limited {
 		p.timeout = time.AfterFunc(time.Until(deadline), func() { p.expire(t.reaper) })
 	}
 	t.mu.Lock()

@@ -32,6 +32,7 @@ type subscriber struct {
 	reader      *reader
 	left        time.Time // when its connection ended; zero while it has one
 	err         error     // why it was dropped
+	expired     bool      // it was dropped long after its connection had ended
 }
 
 // full reports whether the subscriber blocks the process. The caller holds hub.mu.
@@ -60,7 +61,25 @@ func (s *subscriber) acknowledge(offset int64) {
 	s.update(func() { s.acked = max(s.acked, min(offset, s.next)) })
 }
 
-func (s *subscriber) release() { s.update(func() { s.err = errDetached }) }
+func (s *subscriber) release() {
+	s.update(func() { s.expired, s.err = s.expired || s.orphanedFor(expiryDelay), errDetached })
+}
+
+// A caller that gives a stream up says so when it closes the connection, usually within releaseDelay and always within expiryDelay.
+const releaseDelay, expiryDelay = 250 * time.Millisecond, 30 * time.Second
+
+// abandoned reports whether the connection ended before the process did, and its caller has neither continued nor given up. A proxy's
+// restart does that.
+func (s *subscriber) abandoned() bool {
+	s.hub.mu.Lock()
+	defer s.hub.mu.Unlock()
+	return s.expired || s.orphanedFor(releaseDelay)
+}
+
+// orphanedFor requires hub.mu.
+func (s *subscriber) orphanedFor(d time.Duration) bool {
+	return s.err == nil && !s.left.IsZero() && s.next <= s.hub.log.end && time.Since(s.left) > d
+}
 
 // attach returns a reader from an offset, which replaces the previous one.
 func (s *subscriber) attach(offset int64) (*reader, error) {

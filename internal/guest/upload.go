@@ -56,6 +56,9 @@ func (s *Server) postFiles(w http.ResponseWriter, r *http.Request) {
 	default:
 		err = u.receive(r)
 	}
+	if statusOf(err) == http.StatusInsufficientStorage {
+		s.procs.commands.uploadFailed()
+	}
 	if err != nil {
 		rejectUpload(w, r, err)
 		return

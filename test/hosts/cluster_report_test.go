@@ -85,13 +85,15 @@ func (j *plantedJob) trial(n int) {
 	}
 	if n < 2 {
 		kind, script = "disk_full", "cat /dev/zero >~/fill"
+	} else if n == 2 { // no sample sees it
+		kind, script = "disk_full", "cat /dev/zero 2>&3 >~/fill || ! rm ~/fill"
 	}
 	id := j.start(nil, kind, func(req *client.CreateSandboxRequest) {
 		if req.Egress.Deny = []string{"0.0.0.0/0"}; n/20%3 == 1 || n == 1 {
 			req.Metadata["cloister.dev/engine"] = "container"
 		}
 	})
-	if code := j.exec(id, "exec 2>/dev/null; "+script); (code != 0) != (kind != "" || n%4 == 3) {
+	if code := j.exec(id, "exec 3>&2 2>/dev/null; "+script); (code != 0) != (kind != "" || n%4 == 3) {
 		j.t.Errorf("trial %d, %s: exit code %d", n, script, code)
 	}
 	j.kill(id)

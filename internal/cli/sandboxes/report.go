@@ -37,14 +37,14 @@ func (sc sandboxCommands) reportCommand() *cobra.Command {
 			if options.ListSandboxesOptions, err = filter.parse(); err != nil {
 				return err
 			}
+			if len(options.Metadata) < len(filter.metadata) {
+				return &command.UsageError{Err: errors.New("report: --metadata repeats a key; run the command once for each value")}
+			}
 			cn, err := sc.Target.Connect()
 			if err != nil {
 				return err
 			}
-			if err = sc.printReport(c.Context(), cn, options); client.IsNotFound(err) {
-				return fmt.Errorf("%w; reports need a server of version 0.6 or later", err)
-			}
-			return cn.Check(err)
+			return cn.Check(sc.printReport(c.Context(), cn, options))
 		},
 	})
 	filter.add(c)

@@ -33,6 +33,8 @@ type Usage struct {
 	// PeakMemory and PeakDisk are in bytes.
 	PeakMemory int64 `json:"peak_memory,omitempty"`
 	PeakDisk   int64 `json:"peak_disk,omitempty"`
+	// PeakCharged is the kernel's peak, which includes the page cache. Unlike PeakMemory, it is never too low. It is 0 if unknown.
+	PeakCharged int64 `json:"peak_charged,omitempty"`
 	// OOMKills counts the processes that were killed for memory. Killed has their first distinct names.
 	OOMKills int64    `json:"oom_kills,omitempty"`
 	Killed   []string `json:"killed,omitempty"`
@@ -44,7 +46,7 @@ type Usage struct {
 // Add adds a later Usage.
 func (u *Usage) Add(more *Usage) {
 	u.CreateWait, u.CPU, u.Throttled, u.Waited = u.CreateWait+more.CreateWait, u.CPU+more.CPU, u.Throttled+more.Throttled, u.Waited+more.Waited
-	u.PeakMemory, u.PeakDisk = max(u.PeakMemory, more.PeakMemory), max(u.PeakDisk, more.PeakDisk)
+	u.PeakMemory, u.PeakDisk, u.PeakCharged = max(u.PeakMemory, more.PeakMemory), max(u.PeakDisk, more.PeakDisk), max(u.PeakCharged, more.PeakCharged)
 	u.OOMKills, u.Killed = u.OOMKills+more.OOMKills, withNames(u.Killed, more.Killed)
 	u.Denied, u.Destinations = u.Denied+more.Denied, withNames(u.Destinations, more.Destinations)
 }
@@ -76,7 +78,7 @@ func Parse(data []byte) (*Activity, error) {
 	}
 	a.CreateWait, a.CPU, a.Throttled, a.Waited = amount(a.CreateWait), amount(a.CPU), amount(a.Throttled), amount(a.Waited)
 	a.PeakMemory, a.PeakDisk, a.OOMKills, a.Denied = amount(a.PeakMemory), amount(a.PeakDisk), amount(a.OOMKills), amount(a.Denied)
-	a.Killed, a.Destinations = withNames(nil, a.Killed), withNames(nil, a.Destinations)
+	a.PeakCharged, a.Killed, a.Destinations = amount(a.PeakCharged), withNames(nil, a.Killed), withNames(nil, a.Destinations)
 	if a.Commands != nil {
 		a.Commands.limit()
 	}

@@ -37,6 +37,10 @@ type CommandCounts struct {
 	Failed   int64 `json:"failed,omitempty"`
 	TimedOut int64 `json:"timed_out,omitempty"`
 	Running  int64 `json:"running,omitempty"`
+	// NoSpace counts the commands and uploads that have reported a full disk.
+	NoSpace int64 `json:"no_space,omitempty"`
+	// Disconnected counts the commands whose client has lost its stream without giving it up.
+	Disconnected int64 `json:"disconnected,omitempty"`
 }
 
 // Count adds a command.
@@ -53,7 +57,7 @@ func (c *CommandCounts) Count(cmd *Command) {
 
 // Plus returns the sum of two counts.
 func (c *CommandCounts) Plus(o CommandCounts) CommandCounts {
-	return CommandCounts{c.Total + o.Total, c.Failed + o.Failed, c.TimedOut + o.TimedOut, c.Running + o.Running}
+	return CommandCounts{c.Total + o.Total, c.Failed + o.Failed, c.TimedOut + o.TimedOut, c.Running + o.Running, c.NoSpace + o.NoSpace, c.Disconnected + o.Disconnected}
 }
 
 // CommandLog is a guest agent's account of all commands since it booted. It is part of the guest's memory, and is not trusted.
@@ -78,7 +82,7 @@ func ParseCommands(data []byte) (*CommandLog, error) {
 
 func (l *CommandLog) limit() {
 	count := func(n int64) int64 { return min(max(n, 0), 1<<31) }
-	l.CommandCounts = CommandCounts{count(l.Total), count(l.Failed), count(l.TimedOut), count(l.Running)}
+	l.CommandCounts = CommandCounts{count(l.Total), count(l.Failed), count(l.TimedOut), count(l.Running), count(l.NoSpace), count(l.Disconnected)}
 	l.Boot, l.Latest = Clip(l.Boot, maxBootID), l.Latest[max(0, len(l.Latest)-MaxCommands):]
 	for i := range l.Latest {
 		c := &l.Latest[i]

@@ -56,6 +56,9 @@ func (m *meter) add(r *reading, limits types.Resources) {
 		if c.PeakBytes != m.Counters.PeakBytes {
 			more.PeakMemory = max(more.PeakMemory, c.PeakBytes-max(overhead, m.overhead)+r.MappedBytes)
 		}
+		if c.PeakBytes > 0 {
+			more.PeakCharged = c.PeakBytes + r.MappedBytes
+		}
 		m.Counters, m.countedCPU, m.overhead = *c, r.CPUTime, overhead
 	}
 	more.PeakMemory, more.PeakDisk = min(more.PeakMemory, limits.MemoryBytes), min(more.PeakDisk, limits.DiskBytes)

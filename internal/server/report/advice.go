@@ -66,12 +66,13 @@ func (b *Builder) adviseMemory() {
 	counts, peaks := map[int64]int{}, map[int64]float64{}
 	for i := range b.trials {
 		t := &b.trials[i]
-		counts[t.limit], peaks[t.limit] = counts[t.limit]+1, max(peaks[t.limit], t.values[peakMemory])
+		counts[t.limit], peaks[t.limit] = counts[t.limit]+1, max(peaks[t.limit], float64(t.atMost))
 	}
 	for _, limit := range mostFrequent(counts) {
 		enough := int64(math.Ceil(peaks[limit]*headroom/memoryStep)) * memoryStep
 		if counts[limit] >= minSample && b.outOfMemory[limit] == 0 && enough > 0 && enough <= limit/2 {
-			b.advise("memory", "The %s with %d MiB used at most %d MiB. With %d MiB, more of them fit on a node.", sandboxes(counts[limit]), limit/mib, int64(peaks[limit])/mib, enough/mib)
+			b.advise("memory", "The %s with %d MiB used at most %d MiB, including the page cache. With %d MiB, more of them fit on a node.",
+				sandboxes(counts[limit]), limit/mib, int64(peaks[limit])/mib, enough/mib)
 		}
 	}
 }

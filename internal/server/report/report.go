@@ -64,8 +64,9 @@ type trial struct {
 	id                  types.SandboxID
 	start, end          int64
 	measured, disturbed bool
-	limit               int64
-	values              [measurements]float64
+	// limit is that of its memory, and atMost is the most that it may have used.
+	limit, atMost int64
+	values        [measurements]float64
 }
 
 // The indexes of trial.values.
@@ -115,7 +116,7 @@ func (b *Builder) Add(r *sandboxrecord.Record) {
 	}
 	for _, d := range found {
 		if rep.Kinds[d.Kind]++; d.Kind == sandboxrecord.KindOutOfMemory {
-			b.outOfMemory[r.Resources.MemoryBytes]++
+			b.outOfMemory[r.OOMLimit]++
 		}
 	}
 	for _, name := range r.Destinations {
@@ -128,7 +129,8 @@ func (b *Builder) Add(r *sandboxrecord.Record) {
 	}
 	start := r.StartedAt.UnixNano()
 	b.trials = append(b.trials, trial{
-		id: r.ID, start: start, end: start + max(1, int64(lived)), measured: r.End != "" && !incomplete, disturbed: len(found) > 0, limit: r.Resources.MemoryBytes,
+		id: r.ID, start: start, end: start + max(1, int64(lived)), measured: r.End != "" && !incomplete, disturbed: len(found) > 0,
+		limit: r.Resources.MemoryBytes, atMost: cmp.Or(r.PeakCharged, r.Resources.MemoryBytes),
 		values: [measurements]float64{
 			duration: lived.Seconds(), createWait: r.CreateWait.Seconds(), cpu: r.CPU.Seconds(), waited: r.Waited.Seconds(), throttled: r.Throttled.Seconds(),
 			peakMemory: float64(r.PeakMemory), peakDisk: float64(r.PeakDisk),

@@ -30,7 +30,7 @@ func TestDistributionsAndPlots(t *testing.T) {
 	r := job(n, func(i int, r *sandboxrecord.Record) {
 		r.CPU, r.Denied = time.Duration(i+1)*time.Second, int64(i%2)
 		if i == 1235 {
-			r.PeakMemory, r.OOMKills = 500*mib, 1
+			r.PeakMemory, r.OOMLimit = 500*mib, 512*mib
 		}
 	})
 	if diff := cmp.Diff(Distribution{"cpu_seconds", 1500, 2700, 2970, 3000, n * (n + 1) / 2}, r.Distributions[cpu]); diff != "" {
@@ -72,9 +72,10 @@ func TestAdvice(t *testing.T) {
 		want   string
 	}{
 		{40, func(int, *sandboxrecord.Record) {}, ""},
-		{minSample - 1, func(_ int, r *sandboxrecord.Record) { r.PeakMemory = 90 * mib }, ""},
-		{40, func(_ int, r *sandboxrecord.Record) { r.PeakMemory = 90 * mib }, "The 40 sandboxes with 512 MiB used at most 90 MiB. With 256 MiB, more of them fit on a node."},
-		{40, func(i int, r *sandboxrecord.Record) { r.PeakMemory, r.OOMKills = mib, int64(i/39) }, "1 sandbox ran out of memory at 512 MiB. Run them again with more, such as 1024 MiB."},
+		{minSample - 1, func(_ int, r *sandboxrecord.Record) { r.PeakCharged = 90 * mib }, ""},
+		{40, func(_ int, r *sandboxrecord.Record) { r.PeakMemory = 90 * mib }, ""}, // the page cache can hide a higher peak
+		{40, func(_ int, r *sandboxrecord.Record) { r.PeakCharged = 90 * mib }, "The 40 sandboxes with 512 MiB used at most 90 MiB, including the page cache. With 256 MiB, more of them fit on a node."},
+		{40, func(i int, r *sandboxrecord.Record) { r.PeakCharged, r.OOMLimit = mib, int64(i/39)*512*mib }, "1 sandbox ran out of memory at 512 MiB. Run them again with more, such as 1024 MiB."},
 		{
 			40, func(_ int, r *sandboxrecord.Record) { r.Waited = 8 * time.Second },
 			"Up to 10 sandboxes ran at once, and waited for a CPU for 80% of their time. About 2 workers finish the job as fast, with less waiting.",

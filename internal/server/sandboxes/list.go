@@ -131,7 +131,7 @@ func (c *Manager) matcher(ctx context.Context, q ListQuery) (matcher, error) {
 	for _, s := range q.States {
 		if !s.Valid() {
 			return matcher{}, errdefs.Invalidf("state %.40q: must be one of creating, running, pausing, paused, resuming, "+
-				"stopping, stopped, migrating, lost, failed", s)
+				"stopping, stopped, migrating, lost, failed, deleted", s)
 		}
 	}
 	if len(q.Search) > maxSearch {

@@ -10,14 +10,15 @@ import (
 
 // The kinds of disturbances, in the order of the rules. docs/reference/records.md states each rule.
 const (
-	KindOutOfMemory = "out_of_memory"
-	KindDiskFull    = "disk_full"
-	KindStarved     = "starved"
-	KindThrottled   = "throttled"
-	KindDenied      = "denied"
-	KindFrozen      = "frozen"
-	KindLost        = "lost"
-	KindExpired     = "expired"
+	KindOutOfMemory  = "out_of_memory"
+	KindDiskFull     = "disk_full"
+	KindStarved      = "starved"
+	KindThrottled    = "throttled"
+	KindDenied       = "denied"
+	KindFrozen       = "frozen"
+	KindLost         = "lost"
+	KindExpired      = "expired"
+	KindDisconnected = "disconnected"
 )
 
 const (
@@ -42,6 +43,7 @@ func (r *Record) Disturbances() (found []Disturbance) {
 		{KindFrozen, r.frozen()},
 		{KindLost, r.lost()},
 		{KindExpired, r.expired()},
+		{KindDisconnected, r.disconnected()},
 	} {
 		if d.Message != "" {
 			found = append(found, d)
@@ -50,22 +52,36 @@ func (r *Record) Disturbances() (found []Disturbance) {
 	return found
 }
 
-func (r *Record) outOfMemory() string {
-	const mib = 1 << 20
-	switch limit := r.Resources.MemoryBytes / mib; {
-	case r.Cause == types.CauseOutOfMemory || r.Loss == types.CauseOutOfMemory:
-		return fmt.Sprintf("the sandbox was stopped at its memory limit of %d MiB", limit)
-	case r.OOMKills > 0:
-		return fmt.Sprintf("%s killed at the memory limit of %d MiB%s", Count(r.OOMKills, "process was", "processes were"), limit, list(r.Killed))
+// noteLimits records the limits that the sandbox has reached before an event, because they can change afterwards.
+func (r *Record) noteLimits(e *Event) {
+	if e.Activity.OOMKills > 0 || e.Cause == types.CauseOutOfMemory {
+		r.OOMLimit = e.Resources.MemoryBytes
 	}
-	return ""
+	if size := e.Resources.DiskBytes; e.Activity.PeakDisk >= size/100*fullPercent {
+		r.FullDisk = size
+	}
+	timedOut := e.Type == "timed_out" || e.Type == "paused" && e.Cause == types.CauseTimeout
+	r.Expired = r.Expired || timedOut && r.Commands.Current.Running > 0
+}
+
+func (r *Record) outOfMemory() string {
+	switch {
+	case r.OOMLimit == 0:
+		return ""
+	case r.OOMKills == 0 || r.Cause == types.CauseOutOfMemory:
+		return fmt.Sprintf("the sandbox was stopped at its memory limit of %d MiB", r.OOMLimit>>20)
+	}
+	return fmt.Sprintf("%s killed at the memory limit of %d MiB%s", Count(r.OOMKills, "process was", "processes were"), r.OOMLimit>>20, list(r.Killed))
 }
 
 func (r *Record) diskFull() string {
-	if r.PeakDisk == 0 || r.PeakDisk < r.Resources.DiskBytes/100*fullPercent {
-		return ""
+	switch {
+	case r.FullDisk > 0:
+		return fmt.Sprintf("it filled its disk of %d MiB", r.FullDisk>>20)
+	case r.Commands.Counts().NoSpace > 0:
+		return "the guest reported that a command or an upload found no space left"
 	}
-	return fmt.Sprintf("it used %d of its %d MiB of disk", r.PeakDisk>>20, r.Resources.DiskBytes>>20)
+	return ""
 }
 
 func (r *Record) starved() string {
@@ -117,10 +133,18 @@ func (r *Record) lost() string {
 }
 
 func (r *Record) expired() string {
-	if r.End != "timed_out" || r.Commands.Counts().Running == 0 {
+	if !r.Expired {
 		return ""
 	}
 	return "the sandbox's timeout ended a running command"
+}
+
+func (r *Record) disconnected() string {
+	n := r.Commands.Counts().Disconnected
+	if n == 0 {
+		return ""
+	}
+	return "the guest reported that the client lost its connection to " + Count(n, "command", "commands")
 }
 
 // Count formats a number with its noun.

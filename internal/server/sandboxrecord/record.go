@@ -77,6 +77,11 @@ type Record struct {
 	Recoveries int64         `json:"recoveries,omitempty"`
 	Losses     int64         `json:"losses,omitempty"`
 
+	// OOMLimit and FullDisk are the last sizes, in bytes, that it has exhausted. Expired means that its timeout has interrupted a command.
+	OOMLimit int64 `json:"oom_limit,omitempty"`
+	FullDisk int64 `json:"full_disk,omitempty"`
+	Expired  bool  `json:"expired,omitempty"`
+
 	Commands Commands `json:"commands,omitzero"`
 	Coverage Coverage `json:"coverage"`
 }
@@ -128,6 +133,7 @@ func (r *Record) Apply(e *Event) {
 	if r.Add(&e.Activity.Usage); e.Activity.Commands != nil {
 		r.addCommands(e.Activity.Commands)
 	}
+	r.noteLimits(e)
 }
 
 func (r *Record) cover(e *Event) {
@@ -201,7 +207,7 @@ func (r *Record) Incomplete() string {
 	case c.Lost:
 		return "its guest was lost before its node could take the last measurements"
 	case c.Gap || !c.Created:
-		return "some of its events were not stored, or came from a version before 0.6"
+		return "some of its events are missing, as after a restore from a backup or with a host before 0.6"
 	}
 	return ""
 }

@@ -58,16 +58,18 @@ func TestMeasurementsThatDisturb(t *testing.T) {
 		commands activity.CommandCounts
 		want     string
 	}{
-		"a wrong answer":                    {activity.Usage{CPU: s, PeakMemory: 512 << 20}, activity.CommandCounts{Total: 3, Failed: 3}, ""},
-		"an endless loop":                   {activity.Usage{CPU: 60 * s, Waited: s / 2, Throttled: 5 * s}, timedOut, ""},
-		"a short wait":                      {activity.Usage{CPU: s, Waited: 4 * s}, activity.CommandCounts{}, ""},
-		"a wait that is a small part":       {activity.Usage{CPU: 60 * s, Waited: 20 * s}, activity.CommandCounts{}, ""},
-		"work at its own limit":             {activity.Usage{CPU: 60 * s, Throttled: 60 * s}, activity.CommandCounts{}, ""},
-		"a long wait":                       {activity.Usage{CPU: 5 * s, Waited: 5 * s}, activity.CommandCounts{}, KindStarved},
-		"a timeout on a busy node":          {activity.Usage{CPU: 9 * s, Waited: s}, timedOut, KindStarved},
-		"a timeout at its own limit":        {activity.Usage{CPU: 10 * s, Throttled: 5 * s}, timedOut, KindThrottled},
-		"a full disk":                       {activity.Usage{PeakDisk: 950 << 20}, activity.CommandCounts{}, KindDiskFull},
-		"a killed process and a denied one": {activity.Usage{OOMKills: 1, Denied: 1}, activity.CommandCounts{}, "out_of_memory denied"},
+		"a wrong answer":                      {activity.Usage{CPU: s, PeakMemory: 512 << 20}, activity.CommandCounts{Total: 3, Failed: 3}, ""},
+		"an endless loop":                     {activity.Usage{CPU: 60 * s, Waited: s / 2, Throttled: 5 * s}, timedOut, ""},
+		"a short wait":                        {activity.Usage{CPU: s, Waited: 4 * s}, activity.CommandCounts{}, ""},
+		"a wait that is a small part":         {activity.Usage{CPU: 60 * s, Waited: 20 * s}, activity.CommandCounts{}, ""},
+		"work at its own limit":               {activity.Usage{CPU: 60 * s, Throttled: 60 * s}, activity.CommandCounts{}, ""},
+		"a long wait":                         {activity.Usage{CPU: 5 * s, Waited: 5 * s}, activity.CommandCounts{}, KindStarved},
+		"a timeout on a busy node":            {activity.Usage{CPU: 9 * s, Waited: s}, timedOut, KindStarved},
+		"a timeout at its own limit":          {activity.Usage{CPU: 10 * s, Throttled: 5 * s}, timedOut, KindThrottled},
+		"a write that failed between samples": {activity.Usage{}, activity.CommandCounts{NoSpace: 1}, KindDiskFull},
+		"a restart of the proxy":              {activity.Usage{}, activity.CommandCounts{Total: 1, Disconnected: 1}, KindDisconnected},
+		"a full disk":                         {activity.Usage{PeakDisk: 950 << 20}, activity.CommandCounts{}, KindDiskFull},
+		"a killed process and a denied one":   {activity.Usage{OOMKills: 1, Denied: 1}, activity.CommandCounts{}, "out_of_memory denied"},
 	} {
 		l := newLife()
 		if l.kill(tt.usage, tt.commands); l.kinds() != tt.want || l.Incomplete() != "" || l.End != "killed" || l.Commands.Stale {
@@ -123,11 +125,23 @@ func TestNodeThatNeverReturns(t *testing.T) {
 
 func TestTimeoutDisturbsOnlyARunningCommand(t *testing.T) {
 	for running, want := range []string{"", KindExpired} {
-		l := newLife()
-		l.node("timed_out", types.StateDeleted, "", activity.Activity{Commands: &activity.CommandLog{CommandCounts: activity.CommandCounts{Total: 1, Running: int64(running)}}})
-		if l.kinds() != want {
-			t.Errorf("%d running: %q", running, l.kinds())
+		killed, paused := newLife(), newLife()
+		a := activity.Activity{Commands: &activity.CommandLog{CommandCounts: activity.CommandCounts{Total: 1, Running: int64(running)}}}
+		killed.node("timed_out", types.StateDeleted, "", a)
+		paused.node("paused", types.StatePaused, types.CauseTimeout, a)
+		if paused.kill(activity.Usage{}, activity.CommandCounts{Total: 1}); killed.kinds() != want || paused.kinds() != want {
+			t.Errorf("%d running: %q after a kill, and %q after a pause", running, killed.kinds(), paused.kinds())
 		}
+	}
+}
+
+func TestResizeKeepsTheLimitsThatWereReached(t *testing.T) {
+	l := newLife()
+	l.node("paused", types.StatePaused, types.CauseRestart, activity.Activity{Usage: activity.Usage{OOMKills: 1, PeakDisk: 1 << 30}})
+	l.box.Resources = types.Resources{MemoryBytes: 2 << 30, DiskBytes: 10 << 30}
+	l.kill(activity.Usage{PeakDisk: 1 << 30}, activity.CommandCounts{})
+	if d := l.Disturbances(); len(d) != 2 || !strings.Contains(d[0].Message, "512 MiB") || !strings.Contains(d[1].Message, "1024 MiB") {
+		t.Errorf("%+v", d)
 	}
 }
 

@@ -4027,7 +4027,7 @@ export interface components {
         /** @description Something other than a sandbox's own work that may have changed its result. */
         Disturbance: {
             /** @enum {string} */
-            kind: "out_of_memory" | "disk_full" | "starved" | "throttled" | "denied" | "frozen" | "lost" | "expired";
+            kind: "out_of_memory" | "disk_full" | "starved" | "throttled" | "denied" | "frozen" | "lost" | "expired" | "disconnected";
             message: string;
         };
         /** @description The progress of a drain. */

@@ -1417,7 +1417,7 @@ SandboxRecord:
 
 Disturbance:
   _: Something other than a sandbox's own work that may have changed its result.
-  kind: {enum: [out_of_memory, disk_full, starved, throttled, denied, frozen, lost, expired]}
+  kind: {enum: [out_of_memory, disk_full, starved, throttled, denied, frozen, lost, expired, disconnected]}
 
 GuestCommands:
   _: What a guest has reported of the commands that clients started. Root in the sandbox can forge it.

@@ -39,6 +39,7 @@ export const record = {
     frozen: 'Frozen',
     lost: 'Lost',
     expired: 'Expired',
+    disconnected: 'Disconnected',
   },
   measures: {
     duration_seconds: 'Duration',
@@ -66,10 +67,7 @@ export const record = {
     partial && total === 0
       ? 'Not reported by the guest'
       : `${total.toLocaleString()}${parts && ` (${parts})`}${partial ? ' or more' : ''}, as reported by the guest`,
-  counts: { failed: 'failed', timed_out: 'timed out', running: 'unfinished', active: 'still active' } as Record<
-    string,
-    string
-  >,
+  counts: { failed: 'failed', timed_out: 'timed out', running: 'unfinished', active: 'still active' } as Record<string, string>,
   latest: (count: number) => `The last ${count} are listed.`,
   columns: ['Started', 'Duration', 'Exit', 'Command'],
   timeout: 'timeout',
