@@ -98,6 +98,9 @@ func (s *Server) postAck(w http.ResponseWriter, r *http.Request) {
 		writeError(w, httpErrorf(http.StatusBadRequest, "%v", err))
 		return
 	case offset == fromNow:
+		if s := c.subscriber(); s != nil && r.Header.Get(resume.BrokenHeader) != "" {
+			s.update(func() { s.broken = s.next <= s.hub.log.end })
+		}
 		c.release()
 	case c.subscriber() != nil:
 		c.subscriber().acknowledge(offset)

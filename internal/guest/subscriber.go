@@ -32,7 +32,7 @@ type subscriber struct {
 	reader      *reader
 	left        time.Time // when its connection ended; zero while it has one
 	err         error     // why it was dropped
-	expired     bool      // it was dropped long after its connection had ended
+	broken      bool      // it was dropped before the end of the process, and not by its client
 }
 
 // full reports whether the subscriber blocks the process. The caller holds hub.mu.
@@ -62,7 +62,7 @@ func (s *subscriber) acknowledge(offset int64) {
 }
 
 func (s *subscriber) release() {
-	s.update(func() { s.expired, s.err = s.expired || s.orphanedFor(expiryDelay), errDetached })
+	s.update(func() { s.broken, s.err = s.broken || s.orphanedFor(expiryDelay), errDetached })
 }
 
 // A caller that gives a stream up says so when it closes the connection, usually within releaseDelay and always within expiryDelay.
@@ -73,7 +73,7 @@ const releaseDelay, expiryDelay = 250 * time.Millisecond, 30 * time.Second
 func (s *subscriber) abandoned() bool {
 	s.hub.mu.Lock()
 	defer s.hub.mu.Unlock()
-	return s.expired || s.orphanedFor(releaseDelay)
+	return s.broken || s.orphanedFor(releaseDelay)
 }
 
 // orphanedFor requires hub.mu.

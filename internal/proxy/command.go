@@ -54,6 +54,7 @@ func (c *command) send(r *http.Request, body []byte) (*http.Response, error) {
 	context.AfterFunc(r.Context(), cancel)
 	r = r.WithContext(ctx)
 	t := &resume.Transport{Next: c, Ready: c.ready, Final: func(_ *http.Request, err error) bool { return isUnsent(err) }}
+	t.Stopping = func() bool { return errors.Is(c.cutBy(), errShutdown) }
 	res, err := t.Send(r, body)
 	if err == nil && res.StatusCode == http.StatusOK && resume.IsStream(r.URL.Path) && res.ContentLength < 0 {
 		res.Body = &explainedStream{ReadCloser: res.Body, explain: func() []byte { return c.explainLoss(ctx) }}

@@ -216,3 +216,23 @@ func TestRecordFollowsItsSandbox(t *testing.T) {
 	}
 	t.Log("\n" + out)
 }
+
+// A client loses its command when the proxy stops or crashes, although the command itself ends well.
+func TestRecordShowsABrokenStream(t *testing.T) {
+	c := harness.NewCluster(t, harness.Shape{AllInOne: true, Flags: []string{"--shutdown-grace", "1s"}})
+	j := &plantedJob{Cluster: c, t: t}
+	for _, sig := range []syscall.Signal{syscall.SIGTERM, syscall.SIGKILL} {
+		id := strings.TrimSpace(mustRun(t, c.Server, "sandbox", "create"))
+		wait := openCommand(t, c.Server, accessTokenFor(t, c.Server, c.AdminKey(), id), id)
+		c.Server.Signal(sig)
+		if wait() {
+			t.Fatalf("the command has survived the signal %q", sig)
+		}
+		c.Server.Again()
+		c.Wait("the sandbox", func(context.Context) bool { return j.exec(id, ">/tmp/stop; sleep 0.5") == 0 })
+		j.kill(id)
+		if d := j.record(id).Disturbances; len(d) != 1 || d[0].Kind != "disconnected" {
+			t.Errorf("after the signal %q: %+v", sig, d)
+		}
+	}
+}

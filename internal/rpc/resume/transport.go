@@ -38,6 +38,8 @@ type Transport struct {
 	Final func(r *http.Request, err error) bool
 	// Waiting, if set, is called when a stream has been interrupted for longer than a restart usually takes.
 	Waiting func()
+	// Stopping reports whether the call has ended because this process stops. It may be nil.
+	Stopping func() bool
 }
 
 // RoundTrip implements http.RoundTripper.
@@ -164,7 +166,11 @@ func (c *call) send(r *http.Request) (*http.Response, error) {
 func (c *call) ack(ctx context.Context, offset int64) error {
 	ctx, cancel := context.WithTimeout(ctx, ackTimeout)
 	defer cancel()
-	res, err := c.send(withOffset(c.followUp(ctx, AckPath, nil), offset))
+	r := withOffset(c.followUp(ctx, AckPath, nil), offset)
+	if offset < 0 && c.Stopping != nil && c.Stopping() {
+		r.Header.Set(BrokenHeader, "true")
+	}
+	res, err := c.send(r)
 	if err != nil {
 		return err
 	}
