@@ -81,7 +81,7 @@ func TestCommandLogNoticesALostClient(t *testing.T) {
 		"its proxy has stopped": {func(*subscriber) {}, 1},
 		"it has disconnected":   {(*subscriber).release, 0},
 		"it has continued":      {func(s *subscriber) { _, _ = s.attach(0) }, 0},
-		"the call is evicted":   {func(s *subscriber) { time.Sleep(retention); s.release() }, 1},
+		"the call is evicted":   {func(s *subscriber) { <-time.After(retention); s.release() }, 1},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			var l commandLog
@@ -91,7 +91,8 @@ func TestCommandLogNoticesALostClient(t *testing.T) {
 			must(t, err)
 			r.close()
 			tt.after(sub)
-			if time.Sleep(time.Second); l.read().Disconnected != tt.want {
+			<-time.After(time.Second)
+			if l.read().Disconnected != tt.want {
 				t.Errorf("%s: %+v", name, l.read())
 			}
 		})

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"testing"
 	"time"
 
@@ -32,7 +33,7 @@ func trialEvents(n int, p types.Project, begin time.Time) (events []Event) {
 		}
 		events = append(events, Event{
 			Time: box.StartedAt.Add(time.Duration(i) * time.Second), Type: []string{"created", "started", "killed"}[i], NodeID: box.NodeID, Sequence: sequence,
-			SandboxID: box.ID, Project: p, Metadata: map[string]string{"job": "<é\"%>", "trial": fmt.Sprint(n)}, Update: sandboxrecord.NewUpdate(&box, a),
+			SandboxID: box.ID, Project: p, Metadata: map[string]string{"job": "<é\"%>", "trial": strconv.Itoa(n)}, Update: sandboxrecord.NewUpdate(&box, a),
 		})
 	}
 	return events
@@ -133,7 +134,7 @@ func TestRecordsAreCopiedAndPruned(t *testing.T) {
 func BenchmarkReport(b *testing.B) {
 	h, stored := open(b, Config{}), 0
 	for _, size := range []int{100_000, 1_000_000} {
-		b.Run(fmt.Sprint(size), func(b *testing.B) {
+		b.Run(strconv.Itoa(size), func(b *testing.B) {
 			for ; stored < size; stored += 1000 {
 				var events []Event
 				for n := range 1000 {

@@ -97,7 +97,7 @@ func copyTables(ctx context.Context, conn *sql.Conn) error {
 	}
 	defer func() { _ = tx.Rollback() }() // does nothing after a commit
 	for _, table := range []string{"events", "sandbox_metadata", "usage", "counted_runs", "log_position", "sandbox_records", "sandbox_commands"} {
-		step, exists := "DELETE FROM main."+table, false
+		step, exists := "DELETE FROM main."+table, false //nolint:gosec // constant names
 		if err := tx.QueryRowContext(ctx, "SELECT count(*) FROM other.sqlite_schema WHERE name = ?", table).Scan(&exists); err != nil {
 			return err
 		}

@@ -1,7 +1,8 @@
 package report
 
 import (
-	"fmt"
+	"strconv"
+	"strings"
 	"testing"
 	"time"
 
@@ -16,7 +17,7 @@ func job(n int, change func(i int, r *sandboxrecord.Record)) *Report {
 	begin := time.Unix(1e9, 0)
 	b := NewBuilder(begin.Add(time.Duration(n) * time.Second))
 	for i := range n {
-		r := &sandboxrecord.Record{ID: types.SandboxID(fmt.Sprint(i)), End: "killed", Coverage: sandboxrecord.Coverage{Created: true}}
+		r := &sandboxrecord.Record{ID: types.SandboxID(strconv.Itoa(i)), End: "killed", Coverage: sandboxrecord.Coverage{Created: true}}
 		r.StartedAt, r.Resources = begin.Add(time.Duration(i/10)*10*time.Second), types.Resources{MemoryBytes: 512 * mib, DiskBytes: 1024 * mib}
 		r.EndedAt, r.CPU, r.PeakMemory = r.StartedAt.Add(10*time.Second), 2*time.Second, 300*mib
 		change(i, r)
@@ -85,11 +86,11 @@ func TestAdvice(t *testing.T) {
 			"Half of the creates took 30 s or longer, and up to 10 sandboxes ran at once. If they waited for room, more than 10 workers gain nothing.",
 		},
 	} {
-		got := ""
+		var got []string
 		for _, a := range job(tt.trials, tt.change).Advice {
-			got += a.Message
+			got = append(got, a.Message)
 		}
-		if got != tt.want {
+		if strings.Join(got, " ") != tt.want {
 			t.Errorf("advice %q, want %q", got, tt.want)
 		}
 	}

@@ -43,11 +43,12 @@ func (l *life) kill(u activity.Usage, c activity.CommandCounts) {
 	l.node("killed", types.StateDeleted, "", activity.Activity{Usage: u, Commands: &activity.CommandLog{CommandCounts: c}})
 }
 
-func (l *life) kinds() (kinds string) {
+func (l *life) kinds() string {
+	var kinds []string
 	for _, d := range l.Disturbances() {
-		kinds += " " + d.Kind
+		kinds = append(kinds, d.Kind)
 	}
-	return strings.TrimSpace(kinds)
+	return strings.Join(kinds, " ")
 }
 
 func TestMeasurementsThatDisturb(t *testing.T) {
@@ -169,11 +170,11 @@ func TestCommandsOfSeveralBoots(t *testing.T) {
 		}
 		l.node("paused", types.StatePaused, types.CauseRequest, activity.Activity{Commands: commands})
 	}
-	texts := ""
+	var texts []string
 	for _, c := range l.Latest {
-		texts += c.Text
+		texts = append(texts, c.Text)
 	}
-	if texts != "abcd" || l.Commands.Counts().Total != 4 {
+	if strings.Join(texts, "") != "abcd" || l.Commands.Counts().Total != 4 {
 		t.Errorf("%q, %+v", texts, l.Commands)
 	}
 }

@@ -29,7 +29,7 @@ func BenchmarkCreateAndKill(b *testing.B) {
 	b.ReportMetric(0, "ns/op") // meaningless here
 }
 
-// trial returns the milliseconds of a create and a kill. It then lets the warm pool refill.
+// trial returns the milliseconds of a create and a kill.
 func (r *runner) trial(b *testing.B) (create, kill float64) {
 	b.Helper()
 	conn, began := r.config.Conn, time.Now()
@@ -44,11 +44,12 @@ func (r *runner) trial(b *testing.B) (create, kill float64) {
 	if err != nil {
 		b.Fatal(err)
 	}
-	time.Sleep(150 * time.Millisecond)
+	<-time.After(150 * time.Millisecond) // the warm pool refills
 	began = time.Now()
 	if err := conn.API.KillSandbox(b.Context(), s.ID); err != nil {
 		b.Fatal(err)
 	}
-	defer time.Sleep(50 * time.Millisecond)
-	return create, time.Since(began).Seconds() * 1000
+	kill = time.Since(began).Seconds() * 1000
+	<-time.After(50 * time.Millisecond) // the node reports the kill
+	return create, kill
 }
