@@ -30,8 +30,6 @@ UNREAD = {
     "GET /templates/{template_id}/builds/{build_id}/logs source": "a build has one log",
     "POST /v2/templates/{template_id}/builds/{build_id} fromImageRegistry.awsRegion": "the image's name has the region",
 }
-# The operations that respond with 501. No method of the SDK calls them.
-REJECTED = {"GET /unstable/sandboxes/{sandbox_id}/record"}
 WRONG_TYPE = [[[0]]]
 
 
@@ -117,7 +115,7 @@ def unread_parameters(send, module, is_get):
 
 
 def test_the_sdk_has_the_expected_layout():
-    assert len(OPERATIONS) >= 60 and {" ".join(key.split()[:2]) for key in UNREAD} | REJECTED <= OPERATIONS.keys()
+    assert len(OPERATIONS) >= 60 and {" ".join(key.split()[:2]) for key in UNREAD} <= OPERATIONS.keys()
     paths = [".".join(path) for path, _ in wrong_bodies("NewSandboxV2", "e2b.api.client")]
     assert {"templateID", "network.egressProxy.tls.caCert", "network.rules.*.transform.headers"} <= set(paths)
 
@@ -127,9 +125,6 @@ def test_rest_operation(world, route):
     api, ids, _, _ = world
     module, send = OPERATIONS[route], sender(world, route)
     method, path = route.split()
-    if route in REJECTED:
-        assert send().status_code == 501
-        return
     if method == "GET":  # the SDK's parser fails if a required field is missing
         response = send()
         assert response.is_success, response.text
