@@ -10,7 +10,7 @@ import (
 
 func signalProbes() probes {
 	return probes{
-		"defaults": defaultActions, "continue": stopAndContinue, "queue": signalQueue, "watchpoint": watchpoint,
+		"defaults": defaultActions, "continue": stopAndContinue, "queue": signalQueue, "watchpoint": watchpoint, "fifo": restartedOpen,
 		"errors": func() { report(unix.Kill(os.Getpid(), 65), unix.Kill(1<<30, 0), unix.Kill(-1<<30, unix.SIGTSTP)) },
 		"permission": func() {
 			check(unix.Setuid(1234))
@@ -52,6 +52,20 @@ func stopAndContinue() {
 		check(unix.Waitid(unix.P_PID, pid, &info, unix.WEXITED|unix.WSTOPPED|unix.WCONTINUED, nil))
 		report(info.Signo, info.Code)
 	}
+}
+
+// restartedOpen interrupts the open of a FIFO with signals whose handler has SA_RESTART, as Go's runtime does to runc.
+func restartedOpen() {
+	runtime.LockOSThread()
+	check(unix.Mkfifo("fifo", 0o600))
+	go func(thread int) {
+		for range 20 {
+			check(unix.Tgkill(os.Getpid(), thread, unix.SIGURG))
+			_, _ = unix.Poll(nil, 5)
+		}
+		must(unix.Open("fifo", unix.O_RDWR, 0))
+	}(unix.Gettid())
+	report(errorOf(unix.Open("fifo", unix.O_RDONLY, 0)))
 }
 
 // signalQueue shows that only real-time signals are queued, and in which order signals arrive.

@@ -4,7 +4,10 @@
 // creates. It runs only inside a sentry.
 package compat
 
-import "gvisor.dev/gvisor/pkg/state"
+import (
+	"gvisor.dev/gvisor/pkg/errors/linuxerr"
+	"gvisor.dev/gvisor/pkg/state"
+)
 
 // Install applies the patches. Call it before the kernel is created.
 func Install() {
@@ -19,4 +22,6 @@ func Install() {
 func InstallFiles() {
 	installUmask()
 	WrapNamed(listUDP6, "open", "openat", "openat2")
+	// The open of a FIFO waits for the other end. Linux restarts it after a handler with SA_RESTART, and runc relies on that.
+	WrapNamed(replaceError(linuxerr.EINTR, linuxerr.ERESTARTSYS), "creat", "open", "openat", "openat2")
 }
