@@ -11,6 +11,7 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/cloister-dev/cloister/internal/engine"
 )
@@ -71,6 +72,57 @@ func TestWatchedFilesChangedWhilePaused(t *testing.T) {
 	g.want("put /app/src/same.js own", "<nil>")
 	g.check(putOutside(dir + "/src/new.js"))
 	g.awaitEvents("modify:/app/src/same.js", "create:/app/src:new.js")
+}
+
+// TestDirectoryWatchReportsEditsDuringAPause creates the files after the watches, so that they have none of their own.
+func TestDirectoryWatchReportsEditsDuringAPause(t *testing.T) {
+	g, dir := watching(t, "src/watched.js")
+	for name, age := range map[string]time.Duration{"edited.js": time.Hour, "same.js": time.Hour, "future.js": -time.Hour} {
+		path := dir + "/src/" + name
+		g.check(errors.Join(putOutside(path), os.Chtimes(path, time.Time{}, time.Now().Add(-age))))
+	}
+	g.check(os.Mkdir(dir+"/before", 0o755))
+	g.awaitEvents("create:/app:before")
+	times := g.ask("changed /app/src")
+	saved := g.snapshot()
+	g.want("changed /app/src", times)
+	g.check(errors.Join(os.WriteFile(dir+"/src/edited.js", nil, 0), os.WriteFile(dir+"/src/watched.js", nil, 0)))
+	g = g.clone(saved)
+	g.want("changed /app/src", times)
+	g.check(os.Mkdir(dir+"/after", 0o755))
+	got := slices.DeleteFunc(g.awaitEvents("create:/app:after"), func(e string) bool { return !strings.HasPrefix(e, "written:/app/src:") })
+	if slices.Sort(got); !slices.Equal(got, []string{"written:/app/src:edited.js", "written:/app/src:watched.js"}) {
+		t.Errorf("got %s, want one event for each edited file", got)
+	}
+}
+
+func TestManyEditsDuringAPauseOverflow(t *testing.T) {
+	g, dir := watching(t)
+	saved := g.snapshot()
+	for i := range 400 {
+		g.check(putOutside(fmt.Sprintf("%s/%0200d", dir, i)))
+	}
+	g.clone(saved).awaitEvents("overflow")
+}
+
+// TestEmptyDirectoryRemovedFromOutside watches a directory whose parent has no watch, before and after a save and a restore.
+func TestEmptyDirectoryRemovedFromOutside(t *testing.T) {
+	g, dir := watching(t)
+	names := []string{"/a/first", "/a/second", "/b/third"}
+	for _, name := range names {
+		g.check(os.MkdirAll(dir+name, 0o755))
+		g.want("watch /app"+name, "<nil>")
+	}
+	remove := func(name string) {
+		g.check(os.Remove(dir + name))
+		g.awaitEvents("deleted:/app"+name, "ended:/app"+name)
+	}
+	remove(names[0])
+	saved := g.snapshot()
+	remove(names[1])
+	g.stop()
+	g = g.clone(saved)
+	remove(names[2])
 }
 
 // TestSocketsDoNotPinTheirDirectories changes directories that look empty from outside: sockets and FIFOs exist only in the sentry.

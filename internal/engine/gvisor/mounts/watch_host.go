@@ -46,7 +46,12 @@ func installHostWatches(s *lisafs.Server) {
 	handlers[lisafs.FGetXattr] = func(c *lisafs.Connection, comm lisafs.Communicator, length uint32) (uint32, error) {
 		var req lisafs.FGetXattrReq
 		if _, ok := req.CheckedUnmarshal(comm.PayloadBuf(length)); ok {
-			if r, ok := parseLockRequest(string(req.Name)); ok && (r.op == openEvents || r.op == watchFile || r.op == unwatchFile) {
+			r, ok := parseLockRequest(string(req.Name))
+			if ok && r.op == listEdited {
+				names, err := listEditedOnHost(c, req.FD, r)
+				return respond(comm, &lisafs.FGetXattrResp{Value: lisafs.SizedString(names)}), err
+			}
+			if ok && (r.op == openEvents || r.op == watchFile || r.op == unwatchFile) {
 				id, err := h.handle(c, comm, req.FD, r)
 				return respond(comm, &lisafs.FGetXattrResp{Value: lisafs.SizedString(strconv.Itoa(id))}), err
 			}

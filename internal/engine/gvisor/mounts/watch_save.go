@@ -3,6 +3,7 @@ package mounts
 import (
 	"path"
 	"reflect"
+	"time"
 
 	"gvisor.dev/gvisor/pkg/abi/linux"
 	"gvisor.dev/gvisor/pkg/context"
@@ -19,16 +20,19 @@ import (
 func WithSavableWatches(save func() error) error {
 	watched.Lock()
 	defer watched.Unlock()
+	began := time.Now()
 	for _, m := range watched.mounts {
 		m.use(m.prepareSave)
 	}
-	err := save()
 	for _, m := range watched.mounts {
 		for _, f := range m.onHost {
-			m.feed.attachShadow(f)
+			defer m.feed.attachShadow(f)
+			if f.fileType() == linux.S_IFDIR {
+				defer f.stamp(began)()
+			}
 		}
 	}
-	return err
+	return save()
 }
 
 func (m *watchedMount) prepareSave(ctx context.Context) {
@@ -64,6 +68,14 @@ type loadedFile struct {
 	idle     bool
 	modified int64
 	size     uint64
+	// savedAt is the stamp of a directory, or 0.
+	savedAt int64
+}
+
+// filePath names a file in a mount.
+type filePath struct {
+	fs   *vfs.Filesystem
+	name string
 }
 
 // loadedFiles is filled while a checkpoint loads, children first. Begin consumes it.
@@ -78,6 +90,7 @@ func hideIdleFiles(fs *vfs.Filesystem) {
 		if hidden[d.v] = idle; idle || d.public().Watches().Size() > 0 {
 			loadedFiles = append(loadedFiles, loadedFile{
 				dentry: d, name: name, idle: idle, modified: private.GoferModified.Of(d.inode()).Load(), size: private.GoferSize.Of(d.inode()).Load(),
+				savedAt: d.takeStamp(),
 			})
 		}
 		children := private.GoferChildren.Value(d.v)
@@ -109,9 +122,11 @@ func restoreWatches(k *kernel.Kernel) {
 			k.VFS().InvalidateDentry(ctx, f.public()) // it is no mount point, so there is nothing to release
 		}
 	}
+	restored := map[filePath]bool{}
 	for _, f := range files {
 		if len(f.watches()) > 0 && (f.idle || !f.isSyntheticFile()) {
-			f.restore(ctx, k)
+			f.restore(ctx, k, restored)
+			restored[filePath{f.filesystem(), f.name}] = true
 		}
 	}
 	for _, f := range files {
@@ -121,7 +136,8 @@ func restoreWatches(k *kernel.Kernel) {
 	}
 }
 
-func (f *loadedFile) restore(ctx context.Context, k *kernel.Kernel) {
+// restore handles one file. The files in restored have reported their own changes.
+func (f *loadedFile) restore(ctx context.Context, k *kernel.Kernel, restored map[filePath]bool) {
 	now, found := f.dentry, true
 	if f.idle {
 		if now, found = findFile(ctx, f.filesystem(), f.name); found {
@@ -143,6 +159,9 @@ func (f *loadedFile) restore(ctx context.Context, k *kernel.Kernel) {
 		default:
 			w.removeDeleted(ctx)
 		}
+	}
+	if same && f.savedAt != 0 && isShared(f.filesystem()) { // last, because the host reports the later edits
+		now.reportEdits(ctx, f.savedAt, func(name string) bool { return restored[filePath{f.filesystem(), path.Join(f.name, name)}] })
 	}
 }
 

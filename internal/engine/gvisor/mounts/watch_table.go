@@ -50,6 +50,8 @@ type watchedFile struct {
 	dentry
 
 	hostID int32 // 0 if the host does not watch it
+	// isParent means that it contains a watched directory. The host reports the removal of that only here, while the sentry has it open.
+	isParent bool
 }
 
 // installWatches records the guest's watches in mounts. gVisor destroys the dentry of a file that is removed from outside, and then nothing
@@ -95,21 +97,45 @@ func (t *watchTable) track(k *kernel.Kernel, d dentry) {
 		m = &watchedMount{kernel: k, fs: fs, files: map[*vfs.Watches]*watchedFile{}, onHost: map[int32]*watchedFile{}, unread: map[*vfs.Inotify]int{}}
 		t.mounts[fs] = m
 	}
-	if f := m.files[d.public().Watches()]; f != nil {
-		f.dentry = d
-		return
-	}
-	f := &watchedFile{dentry: d}
-	m.files[d.public().Watches()] = f
+	f, isNew := m.add(d)
 	m.use(func(ctx context.Context) {
 		if len(m.files) > max(m.sweepAt, minSweep) {
 			defer m.sweep(ctx)
 		}
-		if isShared(fs) && d.acquire() {
-			defer d.public().DecRef(ctx)
+		if !isShared(fs) || !d.acquire() {
+			return
+		}
+		defer d.public().DecRef(ctx)
+		if isNew {
 			m.watchOnHost(ctx, f)
 		}
+		if dir, ok := f.watchedParent(); ok && dir.acquire() {
+			defer dir.public().DecRef(ctx)
+			parent, isNew := m.add(dir)
+			if parent.isParent = true; isNew {
+				m.watchOnHost(ctx, parent)
+			}
+		}
 	})
+}
+
+// add returns the entry of a file.
+func (m *watchedMount) add(d dentry) (f *watchedFile, isNew bool) {
+	if f = m.files[d.public().Watches()]; f != nil {
+		f.dentry = d
+		return f, false
+	}
+	f = &watchedFile{dentry: d}
+	m.files[d.public().Watches()] = f
+	return f, true
+}
+
+// watchedParent returns the directory that the host must watch for the removal of f, if f is a directory that the guest watches.
+func (f *watchedFile) watchedParent() (dentry, bool) {
+	if f.hostID == 0 || f.fileType() != linux.S_IFDIR || len(f.watches()) == 0 {
+		return dentry{}, false
+	}
+	return f.parent()
 }
 
 // use calls do with a reference to the file system. If the guest has unmounted that, it ends the watches instead.
@@ -158,8 +184,14 @@ func (m *watchedMount) watchOnHost(ctx context.Context, f *watchedFile) {
 
 // sweep forgets the files whose watches the guest has removed.
 func (m *watchedMount) sweep(ctx context.Context) {
+	parents := map[*vfs.Watches]bool{}
 	for _, f := range m.files {
-		if len(f.watches()) == 0 {
+		if dir, ok := f.watchedParent(); ok {
+			parents[dir.public().Watches()] = true
+		}
+	}
+	for key, f := range m.files {
+		if f.isParent = parents[key]; !f.isParent && len(f.watches()) == 0 {
 			m.forget(ctx, f)
 		}
 	}
@@ -227,7 +259,7 @@ func (m *watchedMount) deliverTo(ctx context.Context, f *watchedFile, e event) {
 			w.notify(ctx, e)
 		}
 	}
-	if ended || len(list) == 0 {
+	if ended || len(list) == 0 && !f.isParent {
 		m.forget(ctx, f)
 	}
 	if child, ok := f.child(e.name); ok && e.mask&(linux.IN_DELETE|linux.IN_MOVED_TO) != 0 {

@@ -314,6 +314,10 @@ func answer(cmd, arg string) string {
 		var st syscall.Stat_t
 		err := syscall.Lstat(arg, &st)
 		return fmt.Sprint(st.Mtim.Nano(), err)
+	case "changed":
+		var st syscall.Stat_t
+		err := syscall.Lstat(arg, &st)
+		return fmt.Sprint(st.Ctim.Nano(), err)
 	case "change-file": // path
 		return fmt.Sprint(changeFile(arg))
 	case "disk": // check path
