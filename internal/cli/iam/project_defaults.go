@@ -53,13 +53,7 @@ func (a iamCommands) projectConvertSaves() *cobra.Command {
 		Example:           "  cloister project convert-saves evals on",
 		Args:              command.Exactly(2, "a project and on or off"),
 		ValidArgsFunction: a.Complete(1, command.ProjectNames),
-		RunE: func(c *cobra.Command, args []string) error {
-			on, err := parseSwitch(args[1])
-			if err != nil {
-				return err
-			}
-			return a.setDefaults(c, args[0], client.UpdateProjectRequest{ConvertSaves: &on})
-		},
+		RunE:              a.setSwitch(func(in *client.UpdateProjectRequest, on *bool) { in.ConvertSaves = on }),
 	}
 }
 
@@ -121,13 +115,7 @@ func (a iamCommands) projectImageUser() *cobra.Command {
 		Example:           "  cloister project image-user evals on",
 		Args:              command.Exactly(2, "a project and on or off"),
 		ValidArgsFunction: a.Complete(1, command.ProjectNames),
-		RunE: func(c *cobra.Command, args []string) error {
-			on, err := parseSwitch(args[1])
-			if err != nil {
-				return err
-			}
-			return a.setDefaults(c, args[0], client.UpdateProjectRequest{ImageUser: &on})
-		},
+		RunE:              a.setSwitch(func(in *client.UpdateProjectRequest, on *bool) { in.ImageUser = on }),
 	}
 }
 
@@ -141,21 +129,20 @@ func (a iamCommands) projectCommandText() *cobra.Command {
 		Example:           "  cloister project command-text evals on",
 		Args:              command.Exactly(2, "a project and on or off"),
 		ValidArgsFunction: a.Complete(1, command.ProjectNames),
-		RunE: func(c *cobra.Command, args []string) error {
-			on, err := parseSwitch(args[1])
-			if err != nil {
-				return err
-			}
-			return a.setDefaults(c, args[0], client.UpdateProjectRequest{CommandText: &on})
-		},
+		RunE:              a.setSwitch(func(in *client.UpdateProjectRequest, on *bool) { in.CommandText = on }),
 	}
 }
 
-func parseSwitch(word string) (bool, error) {
-	if word != "on" && word != "off" {
-		return false, &command.UsageError{Err: fmt.Errorf("%q: must be on or off", word)}
+// setSwitch returns the action of a command whose arguments are a project and on or off.
+func (a iamCommands) setSwitch(set func(in *client.UpdateProjectRequest, on *bool)) func(*cobra.Command, []string) error {
+	return func(c *cobra.Command, args []string) error {
+		if args[1] != "on" && args[1] != "off" {
+			return &command.UsageError{Err: fmt.Errorf("%q: must be on or off", args[1])}
+		}
+		var in client.UpdateProjectRequest
+		set(&in, new(args[1] == "on"))
+		return a.setDefaults(c, args[0], in)
 	}
-	return word == "on", nil
 }
 
 func (a iamCommands) setDefaults(c *cobra.Command, project string, in client.UpdateProjectRequest) error {
