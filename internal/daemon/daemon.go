@@ -341,6 +341,7 @@ func (d *daemon) serve(ctx context.Context) error {
 			d.saveIfHostStops(loopCtx)
 			d.announceShutdown(loopCtx)
 			d.linger(frontCtx)
+			d.dismissClients()
 		case s := <-d.successions:
 			d.leaving.Store(s)
 			d.withdraw(loopCtx)

@@ -77,11 +77,31 @@ func (d *daemon) linger(ctx context.Context) {
 		d.log.InfoContext(ctx, "accepting connections until proxy-drain-delay has passed; send another signal to stop now", slog.Duration("for", d.cfg.ProxyDrainDelay))
 		sleepUntil(ctx, time.Now().Add(d.cfg.ProxyDrainDelay))
 	}
-	if deadline := d.commandsDeadline.Load(); deadline != nil && !d.hostStops.Load() && d.openCommands() > 0 {
-		d.log.InfoContext(ctx, "waiting for open commands; send another signal to stop now", slog.Time("until", *deadline))
-		d.systemd.extendStop(max(time.Until(*deadline), 0)+StopTimeout(d.cfg), "waiting for open commands")
-		for d.openCommands() > 0 && time.Now().Before(*deadline) && sleepUntil(ctx, time.Now().Add(commandsPollInterval)) {
-		}
+	if deadline := d.commandsDeadline.Load(); deadline != nil && !d.hostStops.Load() {
+		d.awaitClients(ctx, *deadline)
+	}
+}
+
+// awaitClients waits for the API calls that this server has forwarded, such as waiting creates, and then for the open commands.
+func (d *daemon) awaitClients(ctx context.Context, deadline time.Time) {
+	if d.group == nil && d.openCommands() == 0 {
+		return
+	}
+	ctx, cancel := context.WithDeadline(ctx, deadline)
+	defer cancel()
+	d.log.InfoContext(ctx, "waiting for open commands; send another signal to stop now", slog.Time("until", deadline))
+	d.systemd.extendStop(max(time.Until(deadline), 0)+StopTimeout(d.cfg), "waiting for open commands")
+	if d.group != nil {
+		d.group.elector.AwaitClients(ctx)
+	}
+	for d.openCommands() > 0 && ctx.Err() == nil && sleepUntil(ctx, time.Now().Add(commandsPollInterval)) {
+	}
+}
+
+// dismissClients makes a stopping server respond to what it has forwarded, shortly before the end of shutdown-grace would cut that off.
+func (d *daemon) dismissClients() {
+	if d.group != nil {
+		time.AfterFunc(d.cfg.ShutdownGrace-d.cfg.ShutdownGrace/10, d.group.elector.DismissClients)
 	}
 }
 

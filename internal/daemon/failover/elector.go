@@ -78,6 +78,9 @@ type Elector struct {
 	messages  messenger
 	// stepDowns has capacity 1 and receives the raft ID of the next leader.
 	stepDowns chan uint64
+	// dismissed is done after DismissClients.
+	dismissed context.Context //nolint:containedctx // the lifetime of forwarded requests
+	dismiss   context.CancelFunc
 
 	mu sync.Mutex
 	// leader is the last record in the store. It is current only while raft follows the same server.
@@ -95,9 +98,10 @@ type Elector struct {
 	// retiring is set when the daemon stops. ledAt is the last time at which any server was known to lead.
 	retiring bool
 	ledAt    time.Time
-	// relays counts the writes in flight that other servers have forwarded to this one.
-	relays  int
-	changed chan struct{}
+	// relays counts the writes in flight that other servers have forwarded to this one, and clientWrites those of its own clients.
+	relays       int
+	clientWrites *int
+	changed      chan struct{}
 }
 
 // New returns an Elector, which Run drives.
@@ -105,7 +109,8 @@ func New(cfg Config) *Elector { return newElector(cfg, cfg.Peer.RaftID()) }
 
 func newElector(cfg Config, raftID uint64) *Elector {
 	e := &Elector{cfg: cfg, raftID: raftID, stepDowns: make(chan uint64, 1), changed: make(chan struct{}), ledAt: time.Now(), awakeAt: time.Now()}
-	e.transport = e.newTransport()
+	e.transport, e.clientWrites = e.newTransport(), new(int)
+	e.dismissed, e.dismiss = context.WithCancel(context.Background())
 	e.messages.dial = func(ctx context.Context, address string) (net.Conn, error) {
 		return e.dialServer(ctx, address, protoMessage)
 	}

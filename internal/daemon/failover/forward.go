@@ -62,6 +62,9 @@ func parseOrigin(text string) origin {
 // Handler returns a handler that serves each request on the leader. With root, requests have the permissions of the Unix socket.
 func (e *Elector) Handler(root bool) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if !isRead(r) {
+			defer e.beginClientWrite()()
+		}
 		if from := (origin{address: r.RemoteAddr, tls: r.TLS != nil, root: root}); isSDKCreate(r) {
 			e.dispatchCreate(w, r, from)
 		} else {
@@ -192,16 +195,7 @@ func (e *Elector) finish(t *term, inFlight *int) {
 func (e *Elector) beginRelay() (end func()) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	e.relays++
-	return func() {
-		e.mu.Lock()
-		e.relays--
-		awaited := e.retiring
-		e.mu.Unlock()
-		if awaited {
-			e.update(func() {})
-		}
-	}
+	return e.count(&e.relays)
 }
 
 func (t *term) serveClient(w http.ResponseWriter, r *http.Request, from origin) {
@@ -248,6 +242,10 @@ func (e *Elector) forward(w http.ResponseWriter, r *http.Request, from origin, d
 	a := &attempt{from: from, address: d.leader.Address}
 	r, cancel := within(d.requests, r)
 	defer cancel()
+	if isDismissible(r) {
+		r, cancel = within(e.dismissed, r)
+		defer cancel()
+	}
 	trace := &httptrace.ClientTrace{GotConn: func(httptrace.GotConnInfo) { a.connected.Store(true) }}
 	r = r.WithContext(httptrace.WithClientTrace(context.WithValue(r.Context(), attemptKey{}, a), trace))
 	r.Body = io.NopCloser(r.Body) // the next attempt needs it
@@ -255,6 +253,8 @@ func (e *Elector) forward(w http.ResponseWriter, r *http.Request, from origin, d
 	switch {
 	case a.err == nil:
 		return false, nil
+	case e.dismissed.Err() != nil && isDismissible(r):
+		return false, errDismissed()
 	case !a.connected.Load(), isRead(r) && r.ContentLength == 0:
 		return true, errdefs.Unavailablef("the leader at %s is unreachable: %v", d.leader.Address, a.err)
 	}
