@@ -343,6 +343,27 @@ func TestDrainFailsNoWaitingFork(t *testing.T) {
 	})
 }
 
+func TestForkDoesNotExpireWhileItsSiblingWaits(t *testing.T) {
+	t.Parallel()
+	withWorld(t, 1, func(w *world) {
+		const timeout = 15 * time.Second
+		id, other := w.start(), w.start()
+		w.setQuota(3) // for one of the forks
+		w.requests.Go(func() {
+			servertest.Sleep(time.Minute + timeout/3)
+			w.check(w.Sandboxes.Kill(w.t.Context(), other))
+		})
+		forks, err := w.Sandboxes.Fork(w.t.Context(), id, sandboxes.ForkRequest{Count: 2, Timeout: timeout})
+		w.check(err)
+		for i := range forks {
+			box, err := w.Sandboxes.Get(w.t.Context(), forks[i].Sandbox.ID)
+			if left := time.Until(box.EndAt); err != nil || left < timeout*9/10 || left > timeout || !box.EndAt.Equal(forks[i].Sandbox.EndAt) {
+				w.t.Errorf("fork %d has %v left, and was returned with %v: %v", i, left, time.Until(forks[i].Sandbox.EndAt), err)
+			}
+		}
+	})
+}
+
 func TestStopFailsAWaitingForkAsAWhole(t *testing.T) {
 	t.Parallel()
 	withWorld(t, 1, func(w *world) {

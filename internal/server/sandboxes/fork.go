@@ -8,6 +8,7 @@ import (
 	"log/slog"
 	"maps"
 	"slices"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -80,7 +81,7 @@ func (c *Manager) Fork(ctx context.Context, id types.SandboxID, req ForkRequest)
 	}
 	ctx = cluster.WithArrival(ctx)
 	for began := time.Now(); ; {
-		f := &forkSpec{began: began}
+		f := &forkSpec{began: began, timeout: req.Timeout}
 		forks, err := c.forkOnce(ctx, id, req, f)
 		if !errors.Is(err, errDisplaced) {
 			return forks, err
@@ -202,6 +203,7 @@ type forkSpec struct {
 	source           *types.Sandbox
 	msg              *agentv1.CreateRequest
 	began, waitUntil time.Time
+	timeout          time.Duration
 	// drained is set once a drain has ended the wait of a fork.
 	drained atomic.Bool
 }
@@ -222,7 +224,10 @@ func (c *Manager) startForks(ctx context.Context, f *forkSpec, inject *injection
 	caller := ctx
 	ctx, cancel := context.WithDeadline(context.WithoutCancel(ctx), deadline)
 	defer cancel()
-	out := make([]Fork, count)
+	out, ended := make([]Fork, count), make(chan struct{})
+	var keepers sync.WaitGroup
+	defer keepers.Wait()
+	defer close(ended)
 	var g errgroup.Group
 	g.SetLimit(maxConcurrentForks)
 	for i := range out {
@@ -239,12 +244,31 @@ func (c *Manager) startForks(ctx context.Context, f *forkSpec, inject *injection
 			if err != nil { // the call as a whole succeeds, so no caller logs this
 				c.cluster.Log.LogAttrs(ctx, slog.LevelWarn, "fork failed", slog.String("sandbox_id", string(f.source.ID)), cluster.NodeAttr(f.source.NodeID), cluster.ErrAttr(err))
 			}
-			out[i] = Fork{Sandbox: box, Err: err}
+			if out[i] = (Fork{Sandbox: box, Err: err}); err == nil && f.timeout != wire.Never {
+				keepers.Go(func() { c.keepFork(context.WithoutCancel(ctx), &out[i], f.timeout, ended) })
+			}
 			return nil
 		})
 	}
 	_ = g.Wait() // each has its own error
 	return out
+}
+
+// keepFork restarts a fork's timeout until the call has ended, because the caller cannot use the fork while others wait for room.
+func (c *Manager) keepFork(ctx context.Context, fork *Fork, timeout time.Duration, ended <-chan struct{}) {
+	for last := false; !last; {
+		since := time.Now()
+		select {
+		case <-time.After(timeout / 2):
+		case <-ended:
+			if last = true; time.Since(since) <= max(timeout/10, time.Second) {
+				return
+			}
+		}
+		if box, err := c.Extend(ctx, fork.Sandbox.ID, timeout); err == nil { // otherwise it has been paused or killed, or its node is away
+			fork.Sandbox.EndAt = box.EndAt
+		}
+	}
 }
 
 // forkInTurn calls attempt, in turn with the creates if the fork may wait. A drain of the source's node ends the wait, because it would have
