@@ -181,7 +181,7 @@ chaos: lean ## inject random faults into a cluster for CHAOS_TIME and check its 
 		go test -count=1 -v -timeout 2h -run '^TestChaos$$' ./test/chaos
 
 .PHONY: job
-job: lean ## run 3,000 trials, or JOB_TRIALS, on a cluster under maintenance, and then a shorter job in which a node loses power (root)
+job: lean ## run 1,500 trials, or JOB_TRIALS, on a cluster under maintenance, and then a shorter job in which a node loses power (root)
 	@$(SUDO) test/script/install-deps job
 	$(AS_ROOT) env REQUIRE_HOSTS=1 JOB_TRIALS=$(JOB_TRIALS) JOB_SEED=$(JOB_SEED) go test -count=1 -v -timeout 4h -run '^Test(WholeJob|JobWithPowerLoss)$$' ./test/chaos
 

@@ -125,6 +125,22 @@ func (j *job) cliOn(m *harness.Machine, args ...string) {
 
 func (j *job) drain(m *harness.Machine) { j.cli("node", "drain", m.Name, "--all") }
 
+// fill cordons the servers until an added node runs some trials. The scheduler prefers the servers, which have the images, because it
+// measures the same CPUs on all hosts.
+func (j *job) fill(node *harness.Machine) {
+	cordon := func(command string) {
+		for _, m := range j.cluster.Servers {
+			j.cli("node", command, m.Name)
+		}
+	}
+	cordon("cordon")
+	j.cluster.Wait("trials on "+node.Name, func(ctx context.Context) bool {
+		n, err := j.cluster.Node(ctx, node)
+		return err == nil && n.Sandboxes > 2
+	})
+	cordon("uncordon")
+}
+
 func (j *job) addNode() {
 	j.nodes++
 	m := j.cluster.Lab.Machine(fmt.Sprint("node", j.nodes))

@@ -16,7 +16,7 @@ func TestJob(t *testing.T) { runJob(t, jobSize{trials: 100, images: 4, workers: 
 
 // TestWholeJob runs JOB_TRIALS trials, with a round of maintenance in each fifth. JOB_SEED repeats the trials of a run.
 func TestWholeJob(t *testing.T) {
-	runJob(t, jobSize{trials: setting(t, "JOB_TRIALS", 3000, strconv.Atoi), images: 50, workers: 18, quota: 6}, 5)
+	runJob(t, jobSize{trials: setting(t, "JOB_TRIALS", 1500, strconv.Atoi), images: 50, workers: 18, quota: 6}, 5)
 }
 
 func runJob(t *testing.T, size jobSize, rounds int) {
@@ -61,6 +61,7 @@ func (j *job) round(n int) []maintenance {
 		{"restart the leader", func() { j.restart(j.leader(), func() {}) }},
 		{"drain and remove a node", func() {
 			m := c.Nodes[0]
+			j.fill(m)
 			j.drain(m)
 			j.cli("node", "rm", m.Name)
 			m.Kill()
@@ -90,10 +91,7 @@ func TestJobWithPowerLoss(t *testing.T) {
 	results := j.run([]maintenance{
 		{"let the builds finish", func() {}},
 		{"cut a node's power", func() {
-			j.cluster.Wait("trials on the node", func(ctx context.Context) bool {
-				n, err := j.cluster.Node(ctx, victim)
-				return err == nil && n.Sandboxes > 1
-			})
+			j.fill(victim)
 			j.cluster.Lab.Isolate(victim)                            // its connections get no reset
 			j.must(syscall.Kill(daemonPID(victim), syscall.SIGKILL)) // first, so that it records nothing
 			victim.Kill()

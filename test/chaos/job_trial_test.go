@@ -223,13 +223,14 @@ func (j *job) reportFifths(results []result) {
 		took[4].Seconds()/took[1].Seconds(), &table)
 }
 
-// fail reports a failed trial, and the events and log lines of its sandboxes for the first few.
+// fail reports a failed trial, and the events and log lines of its sandboxes for the first few that have any.
 func (j *job) fail(r result) {
 	const detailed = 5
 	j.t.Errorf("trial %d, %s to %s, with %v: %s: %s", r.Number, r.began.Format(clock), r.ended.Format(clock), r.Sandboxes, r.Step, r.Error)
-	if j.failures++; j.failures > detailed {
+	if len(r.Sandboxes) == 0 || j.failures == detailed {
 		return
 	}
+	j.failures++
 	for _, id := range r.Sandboxes {
 		for _, project := range jobProjects() {
 			events, _ := j.cluster.Client().WithProject(project).ListEvents(j.t.Context(), client.ListEventsOptions{SandboxID: id})

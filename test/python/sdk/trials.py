@@ -126,7 +126,7 @@ class Trial:
             await self.call("pause", sandbox.pause())
             sandbox = await self.call("resume", AsyncSandbox.connect(sandbox.sandbox_id, api_key=self.key))
         elif self.extra == "fork":
-            forks = await self.call("fork", sandbox.fork(count=2))
+            forks = await self.call("fork", sandbox.fork(count=2, timeout=300))
             self.sandboxes += [fork for fork in forks if not isinstance(fork, Exception)]
             for fork in forks:
                 if isinstance(fork, Exception):
