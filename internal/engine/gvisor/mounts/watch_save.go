@@ -87,10 +87,11 @@ var loadedFiles []loadedFile
 func hideIdleFiles(fs *vfs.Filesystem) {
 	hidden := map[any]bool{}
 	rootOf(fs).walkUp("", func(name string, d dentry, idle bool) {
+		savedAt := d.takeStamp()
 		if hidden[d.v] = idle; idle || d.public().Watches().Size() > 0 {
 			loadedFiles = append(loadedFiles, loadedFile{
 				dentry: d, name: name, idle: idle, modified: private.GoferModified.Of(d.inode()).Load(), size: private.GoferSize.Of(d.inode()).Load(),
-				savedAt: d.takeStamp(),
+				savedAt: savedAt,
 			})
 		}
 		children := private.GoferChildren.Value(d.v)
