@@ -186,7 +186,7 @@ func (t *lockTable) execute(f *lockedFile, r lockRequest) error {
 		return t.beginWrite(f)
 	case endWrite:
 		return t.endWrite(f)
-	case findRegion, checkReclaim, flushFile, flushAll, dropStale, openEvents, watchFile, unwatchFile: // handled earlier
+	case findRegion, checkReclaim, flushFile, flushAll, dropStale, openEvents, watchFile, unwatchFile, listEdited: // handled earlier
 	}
 	return unix.EINVAL
 }
