@@ -1,6 +1,6 @@
 """Runs a trial for each line of its input, and prints a line for each result. Both are JSON; see test/chaos/job_trial_test.go.
 
-It uses the SDK with its defaults, and repeats no call. Its argument is the name of the job.
+It uses the SDK with its defaults, except for the timeout of forks, and repeats no call. Its argument is the name of the job.
 """
 
 from __future__ import annotations
