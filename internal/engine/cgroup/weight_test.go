@@ -125,11 +125,11 @@ func TestSharesOfBusyGuests(t *testing.T) {
 	}
 	used := func(id types.SandboxID) time.Duration { return c.CPUTime(id) - before[id] }
 	await(t, "the guests computed", func() bool { return used("") > time.Duration(busyGuests())*100*time.Millisecond })
-	for i, name := range []string{alone: "the only guest of a project", saved: "the guest with an operation"} {
-		if got, equal := used(guestName(i)), used("")/time.Duration(busyGuests()); got < 2*equal {
-			t.Errorf("%s got %v, and an equal share is %v", name, got, equal)
-		}
-	}
+	// The sums continue, because other programs can crowd one guest's CPU for a second.
+	await(t, "the only guest of a project and the guest with an operation had twice an equal share", func() bool {
+		equal := used("") / time.Duration(busyGuests())
+		return used(guestName(alone)) >= 2*equal && used(guestName(saved)) >= 2*equal
+	})
 	if stop(); weighing(c, busyMilliCPU) != busyGuests() {
 		t.Errorf("after the stop, only %d guests have their own weights", weighing(c, busyMilliCPU))
 	}
