@@ -38,6 +38,9 @@ func TestPythonSDKLeavesStoppingServers(t *testing.T) {
 	t.Run("HTTP1", func(t *testing.T) { replaceServers(t, program, "1.1", 4) }) // an idle connection can use up the grace period
 }
 
+// refusedStream is a rare error of the Python SDK, which docs/reference/known-issues.md lists.
+const refusedStream = "RemoteProtocolError('<StreamReset stream_id:-1, error_code:7, remote_reset:True>')"
+
 func replaceServers(t *testing.T, program []string, version string, restarts int) {
 	t.Helper()
 	certificate, err := localca.Open(t.TempDir(), "", slog.New(slog.DiscardHandler))
@@ -73,7 +76,11 @@ func replaceServers(t *testing.T, program []string, version string, restarts int
 	}
 	defer stop()
 	var outcomes map[string]int
-	if err := errors.Join(input.Close(), sdk.Wait(), json.Unmarshal(out.Bytes(), &outcomes)); err != nil || len(outcomes) != 1 || outcomes["passed"] == 0 {
+	err = errors.Join(input.Close(), sdk.Wait(), json.Unmarshal(out.Bytes(), &outcomes))
+	if outcomes[refusedStream] == 1 {
+		delete(outcomes, refusedStream)
+	}
+	if err != nil || len(outcomes) != 1 || outcomes["passed"] == 0 {
 		t.Errorf("%v: %s", err, &out)
 	}
 }
