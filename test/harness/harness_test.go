@@ -1,8 +1,13 @@
 package harness
 
 import (
+	"errors"
+	"fmt"
+	"os"
 	"os/exec"
+	"path/filepath"
 	"strings"
+	"sync"
 	"testing"
 )
 
@@ -36,5 +41,29 @@ func TestReservationsAreExclusive(t *testing.T) {
 	}
 	if a, b := FreeRange(t), FreeRange(t); a == b {
 		t.Errorf("got range %s twice", a)
+	}
+}
+
+// TestLeftoversAreRemovedOnce checks that tests that start together do not fail over the hosts of a killed run.
+func TestLeftoversAreRemovedOnce(t *testing.T) {
+	NeedRoot(t)
+	const maxPID = 1 << 22
+	name := fmt.Sprintf("%s%d-1-node", labPrefix, maxPID+os.Getpid())
+	dir, space := filepath.Join("/var/tmp", name), filepath.Join(netnsDir, name)
+	unlock := Lock(t, leftoversLock) // other tests must not remove a part of it
+	err := errors.Join(os.Mkdir(dir, 0o700), command("ip", "netns", "add", name))
+	unlock()
+	if err != nil {
+		t.Fatal(err)
+	}
+	var tests sync.WaitGroup
+	for range 8 {
+		tests.Go(func() { removeLeftovers(t) })
+	}
+	tests.Wait()
+	for _, path := range []string{dir, space} {
+		if _, err := os.Lstat(path); !errors.Is(err, os.ErrNotExist) {
+			t.Errorf("%s remains: %v", path, err)
+		}
 	}
 }

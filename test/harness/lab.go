@@ -24,6 +24,8 @@ import (
 const (
 	labPrefix = "cloisterlab-"
 	netnsDir  = "/run/netns"
+	// leftoversLock is held by the test that removes the leftovers of killed runs.
+	leftoversLock = "leftovers"
 	// bridgeLink is the bridge that connects a lab's hosts.
 	bridgeLink = "switch"
 	// blockRules drop the packets that match the sets. They are loaded on the bridge, so that hosts see only packet loss.
@@ -309,6 +311,7 @@ func removeSpaces(tb testing.TB, prefix string) {
 // removeLeftovers deletes the namespaces, processes and directories of test processes that no longer run.
 func removeLeftovers(tb testing.TB) {
 	tb.Helper()
+	defer Lock(tb, leftoversLock)() // one test would kill the purge that another has started
 	for _, pattern := range []string{filepath.Join(netnsDir, labPrefix+"*"), filepath.Join("/var/tmp", labPrefix+"*")} {
 		paths, err := filepath.Glob(pattern)
 		if err != nil {
