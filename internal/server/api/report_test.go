@@ -63,7 +63,7 @@ func TestReportSelectsAndExports(t *testing.T) {
 	for n := range 3 {
 		runTrial(t, c, admin, fmt.Sprintf(`{"job":"j%d","trial":"=1+%d,\"x\""}`, n/2, n))
 	}
-	for query, want := range map[string]int{"": 3, "metadata=job=j0": 2, "search=J1": 1, "state=running": 0, "template=base": 3, "until=2000-01-01T00:00:00Z": 0} {
+	for query, want := range map[string]int{"": 3, "metadata=job=j0": 2, "search=JOB%3DJ1": 1, "state=running": 0, "template=base": 3, "until=2000-01-01T00:00:00Z": 0} {
 		if r := decode[client.Report](t, admin.do(http.MethodGet, "/v1/report?"+query, "")); r.Sandboxes != want || r.DisturbedBy["out_of_memory"] != want {
 			t.Errorf("%q: %d sandboxes, disturbed by %v; want %d", query, r.Sandboxes, r.DisturbedBy, want)
 		}

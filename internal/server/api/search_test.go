@@ -12,13 +12,14 @@ import (
 )
 
 // TestSearchSandboxes finds sandboxes by words and by node, and counts them on all pages.
+// Short words include the "=" of their metadata, because a random ID can contain the bare word.
 func TestSearchSandboxes(t *testing.T) {
 	cluster, c := newCaller(t)
 	ann := c.create(t, `{"templateID":"base","metadata":{"user":"Ann Ä","task":"count"}}`)
 	bob := c.create(t, `{"templateID":"base","metadata":{"user":"Bob","task":"count"}}`)
 	for query, want := range map[string][]string{
-		"": {bob, ann}, "search=COUNT": {bob, ann}, "search=ann+base": {ann}, "search=TASK%3D": {bob, ann}, "search=%C3%A4": {ann}, "search=" + bob[:14]: {bob}, "search=ann+bob": {}, "search=%25": {}, "search=%20": {bob, ann},
-		"node=aaaaaa": {bob, ann}, "node=Node-aaaaaa&search=bob": {bob}, "node=elsewhere": {}, "state=paused": {}, "state=paused,running&search=task": {bob, ann}, "search=count&limit=1": {bob},
+		"": {bob, ann}, "search=COUNT": {bob, ann}, "search=%3Dann+base": {ann}, "search=TASK%3D": {bob, ann}, "search=%C3%A4": {ann}, "search=" + bob[:14]: {bob}, "search=%3Dann+%3Dbob": {}, "search=%25": {}, "search=%20": {bob, ann},
+		"node=aaaaaa": {bob, ann}, "node=Node-aaaaaa&search=%3Dbob": {bob}, "node=elsewhere": {}, "state=paused": {}, "state=paused,running&search=task": {bob, ann}, "search=count&limit=1": {bob},
 	} {
 		w := c.do("GET", "/v1/sandboxes?"+query, "")
 		ids := []string{}
