@@ -54,6 +54,7 @@ type clientConn struct {
 	fields   []h1.Field // an empty slice that responses reuse for their fields
 
 	state atomic.Int32 // clientIdle to clientClosing
+	used  atomic.Bool  // a request has been read
 	watch watch
 }
 
@@ -81,6 +82,9 @@ func (c *clientConn) serve(ctx context.Context) error {
 			return errHandOver
 		}
 		c.next += n
+		if first {
+			c.used.Store(true)
+		}
 		if !c.serveRequest(ctx) {
 			return errDone
 		}
@@ -166,10 +170,15 @@ func (c *clientConn) idle() error {
 		c.setDeadline(now.Add(idleTimeout))
 	}
 	c.state.Store(clientIdle)
-	if c.server.draining.Load() {
+	if c.dispensable() {
 		return errDone
 	}
 	return nil
+}
+
+// dispensable reports whether a shutdown may close the connection while it is idle.
+func (c *clientConn) dispensable() bool {
+	return c.server.draining.Load() && (c.used.Load() || c.server.overdue.Load())
 }
 
 func (c *clientConn) setDeadline(at time.Time) {

@@ -23,6 +23,9 @@ const (
 	// stallTimeout is how long a client may stop reading. A suspended client gets at least 10 minutes.
 	stallTimeout = 15 * time.Minute
 	acceptPause  = 20 * time.Millisecond
+	// firstRequestGrace is how long a shutdown waits for a connection's first request. Clients repeat a request only if a reused
+	// connection closes.
+	firstRequestGrace = 2 * time.Second
 )
 
 // fastServer serves HTTP/1.1 on one listener with the fast path. It hands connections to net/http if they use HTTP/2 or request a host that
@@ -39,6 +42,7 @@ type fastServer struct {
 	stall    time.Duration
 
 	draining atomic.Bool
+	overdue  atomic.Bool // firstRequestGrace has passed
 	clients  sync.WaitGroup
 
 	mu   sync.Mutex
@@ -88,6 +92,11 @@ func (s *fastServer) accept(ctx context.Context) error {
 // shutdown drains the open requests, aborts those that outlast the grace period, and waits for all goroutines.
 func (s *fastServer) shutdown(ctx context.Context) {
 	s.closeClients(clientIdle)
+	late := time.AfterFunc(firstRequestGrace, func() {
+		s.overdue.Store(true)
+		s.closeClients(clientIdle)
+	})
+	defer late.Stop()
 	over := make(chan struct{})
 	go func() {
 		s.clients.Wait()
@@ -113,12 +122,12 @@ func (s *fastServer) wait(ctx context.Context, over <-chan struct{}, d time.Dura
 	}
 }
 
-// closeClients closes the idle connections or, if state is clientBusy, all connections.
+// closeClients closes the idle connections that are dispensable or, if state is clientBusy, all connections.
 func (s *fastServer) closeClients(state int32) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for c := range s.open {
-		if c.state.CompareAndSwap(clientIdle, clientClosing) || state == clientBusy {
+		if c.dispensable() && c.state.CompareAndSwap(clientIdle, clientClosing) || state == clientBusy {
 			_ = c.conn.SetDeadline(time.Unix(1, 0)) // its own goroutine closes it
 		}
 	}

@@ -1,9 +1,12 @@
 package proxy
 
 import (
+	"bufio"
 	"net"
+	"net/http"
 	"net/netip"
 	"testing"
+	"time"
 )
 
 // queuedListener accepts one connection from each of a list of addresses.
@@ -41,5 +44,31 @@ func TestOneClientCannotTakeAllConnections(t *testing.T) {
 	}
 	if got[greedy] != 2 || got[other] != 1 || got[balancer] != 3 {
 		t.Errorf("accepted %v", got)
+	}
+}
+
+// TestShutdownAwaitsFirstRequests checks that a client that has just connected gets a response, because it would not repeat its request.
+// One that stays silent must not hold up the shutdown.
+func TestShutdownAwaitsFirstRequests(t *testing.T) {
+	const request = "GET / HTTP/1.1\r\n"
+	r := newRig(t, func(c *Config) { c.HTTP1, c.DrainTimeout = HTTP1Fast, time.Hour })
+	r.listen(t, testID, 8000, echoRequestLine("8000"))
+	fresh, silent, used := r.dialRaw(t), r.dialRaw(t), r.dialRaw(t)
+	responses := bufio.NewReader(used)
+	roundTripRaw(t, used, responses, "GET", request+toPort(8000)+"\r\n") // so all three have been accepted
+	stopped := make(chan error, 1)
+	go func() { stopped <- r.stop() }()
+	if _, err := responses.ReadByte(); err == nil {
+		t.Error("the idle connection is still open")
+	}
+	if resp, _ := roundTripRaw(t, fresh, bufio.NewReader(fresh), "GET", request+toPort(8000)+"\r\n"); resp.status != http.StatusOK {
+		t.Errorf("the first request of a new connection: %+v", resp)
+	}
+	_ = fresh.Close()
+	if _, err := silent.Read(make([]byte, 1)); err == nil {
+		t.Error("the silent connection is still open")
+	}
+	if err := <-stopped; err != nil {
+		t.Error(err)
 	}
 }
