@@ -109,7 +109,10 @@ func BenchmarkImageName(b *testing.B) {
 	if err != nil {
 		b.Fatal(err)
 	}
-	for build := range api.FollowBuild(b.Context(), cached.Builds[0].ID) {
+	for build, err := range api.FollowBuild(b.Context(), cached.Builds[0].ID) {
+		if err != nil {
+			b.Fatal(err)
+		}
 		for _, e := range build.Entries {
 			b.Logf("%5.1f s: %s", e.Time.Sub(cached.CreatedAt).Seconds(), e.Message)
 		}

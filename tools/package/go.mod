@@ -1,6 +1,6 @@
 module github.com/cloister-dev/cloister/tools/package
 
-go 1.26.4
+go 1.27.3
 
 tool github.com/goreleaser/nfpm/v2/cmd/nfpm
 

@@ -55,13 +55,18 @@ func (p *copyPlan) isPortable(box *types.Sandbox) bool {
 	return len(box.Volumes) == 0 || p.outliveNode(box)
 }
 
+// holdersWanted returns how many nodes should hold a checkpoint, including its home.
+func (p *copyPlan) holdersWanted(home *nodeView) int {
+	if home.leaving || home.ephemeral() && !p.limits.Bucket {
+		return max(p.limits.SnapshotReplicas, 2)
+	}
+	return p.limits.SnapshotReplicas
+}
+
 // nextHolder returns the node for the next replica, or nil if there are enough or one is in flight. It prefers a node with a seed. One
 // replica must be on a node that lasts, if there is one.
 func (p *copyPlan) nextHolder(box *types.Sandbox, home *nodeView, r types.Replica) *nodeView {
-	count, want := 1, p.limits.SnapshotReplicas
-	if home.leaving || home.ephemeral() && !p.limits.Bucket {
-		want = max(want, 2)
-	}
+	count, want := 1, p.holdersWanted(home)
 	lasting := want == 1 || p.limits.Bucket
 	for _, h := range r.Holders {
 		if n := p.node(h); n != nil && n != home && !n.lost && !n.leaving && n.holds(box.Checkpoint) {
