@@ -1,7 +1,7 @@
 """Sandboxes, templates, secrets and volumes."""
 
 import os
-from datetime import datetime, timedelta, timezone
+from datetime import UTC, datetime, timedelta
 
 import e2b
 import pytest
@@ -48,10 +48,10 @@ async def test_paused_retention(create):
         return (await call(sandbox.get_info())).lifecycle["paused_retention"]
 
     async def expires_after(change):
-        before = datetime.now(timezone.utc) - timedelta(seconds=1)
+        before = datetime.now(UTC) - timedelta(seconds=1)
         await call(change())
         at = (await call(sandbox.get_info())).paused_expires_at
-        return at and (at - datetime.now(timezone.utc) - timedelta(seconds=1), at - before)
+        return at and (at - datetime.now(UTC) - timedelta(seconds=1), at - before)
 
     sandbox = await create(lifecycle={"on_timeout": "pause", "paused_retention": 3600})
     [fork] = await call(sandbox.fork())
