@@ -16,7 +16,7 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 360
     container:
-      image: node:20-bookworm
+      image: node:26-bookworm
       # The tests create namespaces, cgroups and loop devices, and mount overlays below /tmp.
       options: --privileged --cgroupns=host --init
       volumes: [/dev:/dev, /lib/modules:/lib/modules:ro, /tmp, /var/tmp]

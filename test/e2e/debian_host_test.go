@@ -22,7 +22,7 @@ func TestTutorialOnDebian13(t *testing.T) {
 		t.Fatalf("packages %q, %v; want one: run `make package` first", packages, err)
 	}
 	harness.InstallPackages(t, filepath.Join(harness.Root(), "test", "e2e"))
-	m, root := emulator.NewDebian(t, "trixie", "ca-certificates", "iproute2", "xfsprogs", "libnss-myhostname", "docker.io", "docker-cli", "nodejs")
+	m, root := emulator.NewDebian(t, "trixie", "ca-certificates", "iproute2", "xfsprogs", "libnss-myhostname", "docker.io", "docker-cli", "nodejs", "libatomic1")
 	m.Network, m.Paced = network, true
 
 	steps := readSteps(t, page)

@@ -10,7 +10,7 @@ process.stdin.on('end', () => (running = false)).resume()
 async function work(number) {
   while (running) {
     if (number % 2) await sleep(number) // the others call again as soon as they have a response
-    for (const end = performance.now() + 0.5; performance.now() < end; );
+    for (const end = performance.now() + 0.5; performance.now() < end;);
     const outcome = await Sandbox.setTimeout('sandbox', 60_000).then(
       () => 'passed',
       error => `${error.message}: ${error.cause?.message}`,

@@ -30,7 +30,7 @@ export async function upload(file: File, signal: AbortSignal, onProgress: OnProg
   if (file.size === 0) throw new ApiError(t.images.emptyFile(file.name), 0)
   const hash = await hashOf(file, signal, done => onProgress('read', done))
   const params = { path: { hash } }
-  for (let failures = 0; ; ) {
+  for (let failures = 0; ;) {
     try {
       let { bytes, complete } = await unwrap(api.GET('/v1/files/{hash}', { params, signal }))
       while (!complete) {

@@ -26,7 +26,7 @@ const maxBuffered = 256 * 2 ** 20
 export async function fetchAndSave(url: string, name: string, signal?: AbortSignal) {
   const reader = (await fetchRaw(url, { signal })).body?.getReader()
   const chunks: BlobPart[] = []
-  for (let size = 0; size <= maxBuffered; ) {
+  for (let size = 0; size <= maxBuffered;) {
     const chunk = (await reader?.read())?.value
     if (!chunk) return saveBlob(name, new Blob(chunks, { type: 'application/octet-stream' }))
     chunks.push(chunk)
