@@ -21,45 +21,41 @@ type knownHosts struct {
 	invalid []int
 }
 
-// readKnownHosts parses a file and, like ssh, ignores its invalid lines. The knownhosts package rejects a file that has one.
+// readKnownHosts parses a file and, like ssh, ignores its invalid lines.
 func readKnownHosts(file string) (*knownHosts, error) {
 	text, err := os.ReadFile(file) //nolint:gosec // the caller's own file
 	if err != nil {
 		return nil, err
 	}
-	k := &knownHosts{lines: strings.Split(string(text), "\n")}
-	if k.verify, err = knownhosts.New(file); err == nil {
-		return k, nil
-	}
 	scratch, err := os.CreateTemp("", "known_hosts") // the package reads only files
 	if err != nil {
 		return nil, err
 	}
-	_ = scratch.Close()                              // still empty
-	defer func() { _ = os.Remove(scratch.Name()) }() // a temporary file
-	if err := k.dropInvalid(scratch.Name(), 0, len(k.lines)); err != nil {
-		return nil, err
+	defer func() { _, _ = scratch.Close(), os.Remove(scratch.Name()) }() // a temporary file
+	k := &knownHosts{lines: strings.Split(string(text), "\n")}
+	// The package reports an invalid line only if the file has no valid one.
+	for i, line := range k.lines {
+		if err := overwrite(scratch, line+"\n"); err != nil {
+			return nil, err
+		}
+		if _, invalid := knownhosts.New(scratch.Name()); invalid != nil {
+			k.lines[i], k.invalid = "", append(k.invalid, i+1) // an empty line preserves the line numbers
+		}
 	}
-	if err := os.WriteFile(scratch.Name(), []byte(strings.Join(k.lines, "\n")), 0o600); err != nil { //nolint:gosec // our temporary file
-		return nil, err
+	if len(k.invalid) > 0 {
+		file = scratch.Name()
+		if err := overwrite(scratch, strings.Join(k.lines, "\n")); err != nil {
+			return nil, err
+		}
 	}
-	k.verify, err = knownhosts.New(scratch.Name())
+	k.verify, err = knownhosts.New(file)
 	return k, err
 }
 
-// dropInvalid finds the invalid lines in a range by bisection and empties them, which preserves the line numbers.
-func (k *knownHosts) dropInvalid(scratch string, from, to int) error {
-	if err := os.WriteFile(scratch, []byte(strings.Join(k.lines[from:to], "\n")), 0o600); err != nil {
-		return err
-	}
-	if _, invalid := knownhosts.New(scratch); invalid != nil {
-		if to-from > 1 {
-			middle := (from + to) / 2
-			return errors.Join(k.dropInvalid(scratch, from, middle), k.dropInvalid(scratch, middle, to))
-		}
-		k.lines[from], k.invalid = "", append(k.invalid, from+1)
-	}
-	return nil
+// overwrite replaces a file's content. Truncating it first would make ext4 flush it.
+func overwrite(f *os.File, text string) error {
+	_, err := f.WriteAt([]byte(text), 0)
+	return errors.Join(err, f.Truncate(int64(len(text))))
 }
 
 // entries returns the lines that match an address: those of CAs, or those of plain keys.
