@@ -29,6 +29,9 @@ func TinyTree(tb testing.TB, commands ...string) string {
 		files["bin/"+name] = path
 		for _, lib := range libraries(tb, path) {
 			files[lib] = lib
+			if !strings.HasPrefix(lib, "/lib") && !strings.HasPrefix(lib, "/usr/lib") {
+				files["lib/"+filepath.Base(lib)] = lib // the tree lacks the host's ld.so.cache
+			}
 		}
 	}
 	copyFiles(tb, dir, files)
