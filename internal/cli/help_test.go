@@ -23,8 +23,9 @@ func TestHelpListsCommonSettings(t *testing.T) {
 	settings, listed := pflag.NewFlagSet("", pflag.ContinueOnError), 0
 	config.Flags(settings)
 	settings.VisitAll(func(f *pflag.Flag) {
-		listed += strings.Count(short, "  --"+f.Name+" ")
-		if !strings.Contains(all, "  --"+f.Name+" ") {
+		row := regexp.MustCompile("  --" + f.Name + `[ \[]`)
+		listed += len(row.FindAllString(short, -1))
+		if !row.MatchString(all) {
 			t.Errorf("help up --all lacks --%s", f.Name)
 		}
 	})
@@ -32,7 +33,7 @@ func TestHelpListsCommonSettings(t *testing.T) {
 	if listed < 15 || listed > 25 || !strings.Contains(short, hint) || strings.Contains(all, hint) {
 		t.Errorf("up --help lists %d settings, want about 20, and %s only there:\n%s", listed, hint, short)
 	}
-	if got := w.do("join", "--help").out; !strings.Contains(got, "  --ephemeral ") || strings.Contains(got, "more settings") {
+	if got := w.do("join", "--help").out; !strings.Contains(got, "  --ephemeral[") || strings.Contains(got, "more settings") {
 		t.Errorf("join --help, want the settings that the command selects:\n%s", got)
 	}
 }
