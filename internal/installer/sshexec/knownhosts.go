@@ -27,12 +27,13 @@ func readKnownHosts(file string) (*knownHosts, error) {
 	if err != nil {
 		return nil, err
 	}
+	k := &knownHosts{lines: strings.Split(string(text), "\n")}
 	scratch, err := os.CreateTemp("", "known_hosts") // the package reads only files
 	if err != nil {
-		return nil, err
+		k.verify, err = knownhosts.New(file) // it skips invalid lines too, without naming them
+		return k, err
 	}
 	defer func() { _, _ = scratch.Close(), os.Remove(scratch.Name()) }() // a temporary file
-	k := &knownHosts{lines: strings.Split(string(text), "\n")}
 	// The package reports an invalid line only if the file has no valid one.
 	for i, line := range k.lines {
 		if err := overwrite(scratch, line+"\n"); err != nil {
