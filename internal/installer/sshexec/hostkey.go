@@ -23,8 +23,8 @@ type HostKeys struct {
 	// notify receives messages for the user, such as each new key.
 	notify func(message string)
 
-	mu     sync.Mutex // guards the file and warned
-	warned bool
+	mu      sync.Mutex // guards the file and checked
+	checked bool
 }
 
 // ChangedKeyError reports that a host's key has changed: the host was reinstalled, or it is a different host.
@@ -52,12 +52,13 @@ func OpenHostKeys(file string, notify func(message string)) (*HostKeys, error) {
 
 // read parses the file, and warns once about invalid lines. It requires mu.
 func (h *HostKeys) read() (*knownHosts, error) {
-	k, err := readKnownHosts(h.file)
+	k, err := readKnownHosts(h.file, !h.checked)
 	if err != nil {
 		return nil, fmt.Errorf("read known hosts: %w", err)
 	}
-	if len(k.invalid) > 0 && !h.warned {
-		h.warned = true
+	first := !h.checked
+	h.checked = true
+	if first && len(k.invalid) > 0 {
 		var numbers []string
 		for _, n := range k.invalid {
 			numbers = append(numbers, strconv.Itoa(n))

@@ -21,17 +21,20 @@ type knownHosts struct {
 	invalid []int
 }
 
-// readKnownHosts parses a file and, like ssh, ignores its invalid lines.
-func readKnownHosts(file string) (*knownHosts, error) {
+// readKnownHosts parses a file and, like ssh, ignores its invalid lines. With listInvalid, it also finds their numbers, which is slow.
+func readKnownHosts(file string, listInvalid bool) (*knownHosts, error) {
 	text, err := os.ReadFile(file) //nolint:gosec // the caller's own file
 	if err != nil {
 		return nil, err
 	}
 	k := &knownHosts{lines: strings.Split(string(text), "\n")}
+	var unusable error
+	if k.verify, unusable = knownhosts.New(file); unusable == nil && !listInvalid {
+		return k, nil
+	}
 	scratch, err := os.CreateTemp("", "known_hosts") // the package reads only files
 	if err != nil {
-		k.verify, err = knownhosts.New(file) // it skips invalid lines too, without naming them
-		return k, err
+		return k, unusable // a usable file only loses its warning
 	}
 	defer func() { _, _ = scratch.Close(), os.Remove(scratch.Name()) }() // a temporary file
 	// The package reports an invalid line only if the file has no valid one.
@@ -43,13 +46,13 @@ func readKnownHosts(file string) (*knownHosts, error) {
 			k.lines[i], k.invalid = "", append(k.invalid, i+1) // an empty line preserves the line numbers
 		}
 	}
-	if len(k.invalid) > 0 {
-		file = scratch.Name()
-		if err := overwrite(scratch, strings.Join(k.lines, "\n")); err != nil {
-			return nil, err
-		}
+	if unusable == nil {
+		return k, nil
 	}
-	k.verify, err = knownhosts.New(file)
+	if err := overwrite(scratch, strings.Join(k.lines, "\n")); err != nil {
+		return nil, err
+	}
+	k.verify, err = knownhosts.New(scratch.Name())
 	return k, err
 }
 

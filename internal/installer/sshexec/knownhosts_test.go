@@ -22,7 +22,7 @@ func TestValidKnownHostsNeedNoTemporaryFile(t *testing.T) {
 		t.Fatal(err)
 	}
 	t.Setenv("TMPDIR", filepath.Join(dir, "missing"))
-	k, err := readKnownHosts(file)
+	k, err := readKnownHosts(file, true)
 	if err != nil {
 		t.Fatal(err)
 	}
