@@ -12,8 +12,9 @@ export GOTOOLCHAIN := $(shell packaging/toolchain)
 # Builds, tests and linters use the same flags, so that each package is compiled once. The linker would strip DWARF anyway.
 COMPILE := -trimpath -gcflags=all=-dwarf=false
 export GOFLAGS := $(filter-out $(COMPILE),$(shell $(GO_ENV) GOFLAGS)) $(COMPILE)
-# With 3 GB of memory per CPU, the compiler can skip most garbage collections.
-GO      := env $(shell awk -v cpus=$$(nproc) '/^MemTotal/ && $$2 > cpus * 3e6 {print "GOGC=off GOMEMLIMIT=2GiB"}' /proc/meminfo) go
+# With 3 GB of memory per CPU, the compiler and the linker can skip most garbage collections.
+LAZY_GC := env $(shell awk -v cpus=$$(nproc) '/^MemTotal/ && $$2 > cpus * 3e6 {print "GOGC=off GOMEMLIMIT=2GiB"}' /proc/meminfo)
+GO      := $(LAZY_GC) go
 BUILD   := $(GO) build -v
 STEP    := packaging/progress
 GOARCH  ?= $(shell $(GO_ENV) GOARCH)
@@ -30,7 +31,7 @@ LDFLAGS := -s -w -X github.com/cloister-dev/cloister/internal/cli.commit=$(COMMI
 # SUDO runs the daemon and apt. AS_ROOT runs whatever calls Go or npm, or writes to this tree.
 SUDO    := $(shell [ "$$(id -u)" = 0 ] || echo "sudo --preserve-env=PATH,HOME,http_proxy,https_proxy,no_proxy,HTTP_PROXY,HTTPS_PROXY,NO_PROXY")
 AS_ROOT := test/script/as-root
-RUNNER  := $(AS_ROOT) bin/runner -started $(PROGRESS_START) $(if $(SLOTS),-slots $(SLOTS)) $(if $(SINCE),-since $(SINCE))
+RUNNER  := $(AS_ROOT) bin/runner -started $(PROGRESS_START) -toolexec '$(LAZY_GC)' $(if $(SLOTS),-slots $(SLOTS)) $(if $(SINCE),-since $(SINCE))
 NPM_STAMP := node_modules/.package-lock.json
 FUZZTIME ?= 10s
 CHAOS_TIME ?= 10m

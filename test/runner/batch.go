@@ -27,11 +27,12 @@ func (r *run) batchJobs(s part, tests []testFunc) []job {
 		}
 	}
 	var jobs []job
+	toolexec := "-toolexec=" + r.toolexec
 	for i, b := range always {
-		jobs = append(jobs, b.job(s, "-count=1", "-ldflags=-s -w", fmt.Sprintf("-o=bin/tests/%s-%s-%d/", s.suite, s.tier.target(), i)))
+		jobs = append(jobs, b.job(s, toolexec, "-count=1", "-ldflags=-s -w", fmt.Sprintf("-o=bin/tests/%s-%s-%d/", s.suite, s.tier.target(), i)))
 	}
 	for _, b := range cached {
-		jobs = append(jobs, b.job(s))
+		jobs = append(jobs, b.job(s, toolexec))
 	}
 	return jobs
 }

@@ -28,6 +28,7 @@ type job struct {
 // binaries compiles each test binary once.
 type binaries struct {
 	dir      string
+	toolexec string
 	builders map[string]func() (string, error)
 }
 
@@ -36,7 +37,7 @@ func (b *binaries) of(ctx context.Context, pkg, tag string) func() (string, erro
 	path := filepath.Join(b.dir, strings.Trim(strings.ReplaceAll(pkg, "/", "-")+"-"+tag, "-")+".test")
 	if b.builders[path] == nil {
 		b.builders[path] = sync.OnceValues(func() (string, error) {
-			_, err := output(ctx, ".", "go", "test", "-c", "-vet=off", "-ldflags=-s -w", "-tags="+tag, "-o", path, "./"+pkg)
+			_, err := output(ctx, ".", "go", "test", "-c", "-vet=off", "-toolexec="+b.toolexec, "-ldflags=-s -w", "-tags="+tag, "-o", path, "./"+pkg)
 			return path, err
 		})
 	}
@@ -53,7 +54,7 @@ func (r *run) jobs(ctx context.Context) ([]job, error) {
 	if err != nil {
 		return nil, err
 	}
-	built := &binaries{dir: dir, builders: map[string]func() (string, error){}}
+	built := &binaries{dir: dir, toolexec: r.toolexec, builders: map[string]func() (string, error){}}
 	var jobs []job
 	for _, s := range r.selected {
 		tests := r.testsOf(s)

@@ -196,6 +196,30 @@ func TestOnlyDefaultSuitesHaveSlack(t *testing.T) {
 	}
 }
 
+func TestToolexecWrapsOnlyTheBuilds(t *testing.T) {
+	const test = `package p
+import ("os"; "testing")
+func TestEnv(t *testing.T) { if os.Getenv("ONLY_FOR_TOOLS") != "" { t.Error("the test has the variable") } }`
+	t.Chdir(newModule(t, map[string]string{"unit/p_test.go": test, "hosts/p_test.go": test}))
+	tests, err := findTests(".")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, p := range []part{{paths: []string{"unit"}, batch: true}, {paths: []string{"hosts"}}} {
+		p.suite, p.timeout = "a", time.Minute
+		for toolexec, passes := range map[string]bool{"env ONLY_FOR_TOOLS=1": true, "false": false} {
+			var out strings.Builder
+			r := &run{
+				options: options{slots: 2, started: time.Now(), historyDir: t.TempDir(), toolexec: toolexec},
+				name:    "test", out: &out, all: []part{p}, selected: []part{p}, tests: tests,
+			}
+			if err := r.execute(t.Context()); (err == nil) != passes {
+				t.Errorf("%s through %q: %v\n%s", p.paths, toolexec, err, &out)
+			}
+		}
+	}
+}
+
 // After `eval "$(cloister env)"`, a test's CLI would act on the developer's own cluster.
 func TestDeveloperSettingsDoNotReachTests(t *testing.T) {
 	t.Chdir(newModule(t, map[string]string{"a/a_test.go": `package a
