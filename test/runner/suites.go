@@ -60,10 +60,12 @@ func unitParts() []part {
 			// These run for long, or need programs that `make test` does not install.
 			"internal/engine/container", "internal/engine/gvisor/...", "internal/engine/qemu", "internal/image", "internal/image/erofs", "internal/node/agent",
 			"internal/node/egress", "internal/node/guestnet", "internal/node/vmm", "internal/node/volume/...", "internal/rpc/link", "internal/server/store", "test/runner",
-			// This saturates the CPUs.
-			"internal/engine/cgroup",
+			// These saturate the CPUs.
+			"internal/engine/cgroup", "internal/engine/cpusched",
 			// Each of these links most of the product.
 			"internal/cli/...", "internal/daemon/...", "internal/installer/...",
+			// Each of these links etcd for two or three tests.
+			"internal/server/documents", "internal/server/utilization", "internal/server/watch",
 			// Each of these compiles most of the server again.
 			"internal/server/iam/users", "internal/server/imagecache", "internal/server/injection", "internal/server/migration", "internal/server/networks", "internal/server/projects",
 		),
