@@ -13,6 +13,8 @@ type catalog struct {
 
 	mu     sync.Mutex
 	images map[string]*Image
+	// damages counts the records that were put as damaged, unless the previous one was too.
+	damages int
 }
 
 func (c *catalog) put(img Image) {
@@ -20,6 +22,9 @@ func (c *catalog) put(img Image) {
 	defer c.mu.Unlock()
 	if c.images == nil {
 		c.images = map[string]*Image{}
+	}
+	if old := c.images[img.Digest]; img.Damaged && (old == nil || !old.Damaged) {
+		c.damages++
 	}
 	c.images[img.Digest] = &img
 }
@@ -36,8 +41,7 @@ func (c *catalog) get(digest string) *Image {
 	return c.images[digest]
 }
 
-// Records returns the stored images in no order. The caller must not modify them. Precondition: recordMu is not held.
-func (s *Store) Records(ctx context.Context) []*Image {
+func (s *Store) loadCatalog(ctx context.Context) {
 	s.catalog.load.Do(func() {
 		s.recordMu.Lock()
 		defer s.recordMu.Unlock()
@@ -46,7 +50,20 @@ func (s *Store) Records(ctx context.Context) []*Image {
 			s.catalog.put(img)
 		}
 	})
+}
+
+// Records returns the stored images in no order. The caller must not modify them. Precondition: recordMu is not held.
+func (s *Store) Records(ctx context.Context) []*Image {
+	s.loadCatalog(ctx)
 	s.catalog.mu.Lock()
 	defer s.catalog.mu.Unlock()
 	return slices.Collect(maps.Values(s.catalog.images))
+}
+
+// Damages counts the damaged images since New, including those that were replaced or removed. Precondition: recordMu is not held.
+func (s *Store) Damages(ctx context.Context) int {
+	s.loadCatalog(ctx)
+	s.catalog.mu.Lock()
+	defer s.catalog.mu.Unlock()
+	return s.catalog.damages
 }

@@ -89,7 +89,7 @@ func New(cfg Config, d Deps) (*Agent, error) {
 // assemble builds the components of a node. Each depends only on those that doc.go lists before it.
 func assemble(cfg Config, d *Deps) *Agent {
 	rg := &registry{
-		cfg: cfg, node: d.Journal.NodeID(), log: d.Logger, metrics: newMetrics(), journal: d.Journal, images: d.Images, saves: d.Snapshots,
+		cfg: cfg, node: d.Journal.NodeID(), log: d.Logger, metrics: newMetrics(d.Images), journal: d.Journal, images: d.Images, saves: d.Snapshots,
 		machine: hostinfo.Resources(d.Disk.Size()), disk: d.Disk, memory: pressure.NewMemory(d.Disk, cfg.MemoryLevel), clock: newClock(cfg.SinceBoot), tasks: newTaskGroup(), wake: make(chan struct{}, 1),
 		all: map[types.SandboxID]*instance{}, current: map[types.SandboxID]*instance{}, byKey: map[string]*flight{},
 	}

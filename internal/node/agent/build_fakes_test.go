@@ -329,6 +329,8 @@ func (*fakeImages) SetFormat(int64) {}
 
 func (*fakeImages) Scrub(context.Context, func(string)) {}
 
+func (*fakeImages) Damages(context.Context) int { return 0 }
+
 func (*fakeImages) Fingerprint(context.Context, string) (*image.Fingerprint, error) {
 	return nil, errors.ErrUnsupported
 }

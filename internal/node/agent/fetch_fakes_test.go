@@ -113,6 +113,8 @@ func (m *testHost) realImages(content string) (digest string) {
 	return im.Digest
 }
 
+func (r realImages) Damages(ctx context.Context) int { return r.store.Damages(ctx) }
+
 // peerNetwork connects nodes to each other.
 type peerNetwork struct {
 	mu    sync.Mutex

@@ -8,6 +8,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/prometheus/client_golang/prometheus/testutil"
+
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
 	agentv1 "github.com/cloister-dev/cloister/internal/rpc/gen/agent/v1"
@@ -77,6 +79,29 @@ func TestDamagedImageIsFetchedAgain(t *testing.T) {
 			t.Errorf("sandbox %s was prestarted from the damaged file", id)
 		}
 		m.check(to.imageStore().Verify(t.Context(), w.image))
+	})
+}
+
+// Operators replace the sandboxes on a damaged image when the count rises, also if a good copy arrives at once.
+func TestEachDamageOfAnImageIsCounted(t *testing.T) {
+	bubbles(t, func(m, other *testHost) {
+		n, to, w := withBase(m, other)
+		fromPeer := func(r *agentv1.CreateRequest) { r.ImageDigest, r.Peers = w.image, w.add(n) }
+		wantCount := func(when string, want float64) {
+			if got := testutil.ToFloat64(to.metrics.badImages); got != want {
+				m.t.Errorf("%s: the count is %v, want %v", when, got, want)
+			}
+		}
+		to.create(fromPeer)
+		to.damageImage(w.image)
+		wantCount("after the damage", 1)
+		to.create(fromPeer)
+		to.damageImage(w.image)
+		wantCount("after the damage of a new copy", 2)
+		to.down()
+		other.realImages("")
+		to = other.boot()
+		wantCount("after a restart", 1)
 	})
 }
 

@@ -19,13 +19,13 @@ type metrics struct {
 	builds     *prometheus.HistogramVec
 	saves      *prometheus.HistogramVec
 	damaged    prometheus.Counter
-	badImages  prometheus.Counter
+	badImages  prometheus.CounterFunc
 	reconciled prometheus.Gauge
 	reported   prometheus.Gauge
 	sampled    prometheus.Gauge
 }
 
-func newMetrics() *metrics {
+func newMetrics(store imageUpkeep) *metrics {
 	success := func(loop string) prometheus.Gauge {
 		return prometheus.NewGauge(prometheus.GaugeOpts{
 			Name: "cloister_node_loop_success_timestamp_seconds", Help: "Unix time at which a node loop last succeeded.",
@@ -51,9 +51,9 @@ func newMetrics() *metrics {
 		damaged: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "cloister_node_damaged_checkpoints_total", Help: "Checkpoints that did not match their checksums.",
 		}),
-		badImages: prometheus.NewCounter(prometheus.CounterOpts{
+		badImages: prometheus.NewCounterFunc(prometheus.CounterOpts{
 			Name: "cloister_node_damaged_images_total", Help: "Template images that did not match their checksums.",
-		}),
+		}, func() float64 { return float64(store.Damages(context.Background())) }),
 		reconciled: success("reconcile"), reported: success("report"), sampled: success("sample"),
 	}
 }
