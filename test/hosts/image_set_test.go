@@ -211,7 +211,7 @@ func TestImageSetUpgrade(t *testing.T) {
 		t.Fatal(err)
 	}
 	upgradeHost(t, c, node)
-	c.Wait("the scrub", func(context.Context) bool { return len(node.LogLines("damaged image removed", 1)) > 0 })
+	c.Wait("the scrub", func(context.Context) bool { return len(node.LogLines("image damaged", 1)) > 0 })
 	set.startOn(c, "newest", node)
 }
 
