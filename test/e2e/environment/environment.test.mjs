@@ -38,7 +38,7 @@ const checks = {
     `cd $(mktemp -d); mkdir package; printf '#!/bin/sh\\necho hello' >package/greet
 echo '{"name": "greet", "version": "2.0.0", "bin": "greet"}' >package/package.json; tar czf greet.tgz package
 tar xf /tmp/npm.tgz --strip-components=1; chmod +x /tmp/node
-PREFIX=/usr/local /tmp/node bin/npm-cli.js install -g --offline --no-audit --no-update-notifier ./greet.tgz >&2; greet`,
+LD_LIBRARY_PATH=/tmp PREFIX=/usr/local /tmp/node bin/npm-cli.js install -g --offline --no-audit --no-update-notifier ./greet.tgz >&2; greet`,
     'hello',
   ],
 }
@@ -49,9 +49,13 @@ const npm = await inDirectory(async cwd => {
   return readFile(join(cwd, stdout.trim()))
 })
 
+// The official builds of Node.js link this library, which base lacks.
+const libatomic = process.report.getReport().sharedObjects.find(path => path.includes('/libatomic.so'))
+
 const check = (t, template) =>
   using(Sandbox.create(template, { timeoutMs: 900_000, requestTimeoutMs: 300_000 }), async s => {
     await s.files.write('/tmp/node', new Blob([await readFile(process.execPath)]))
+    if (libatomic) await s.files.write('/tmp/libatomic.so.1', new Blob([await readFile(libatomic)]))
     await s.files.write('/tmp/npm.tgz', new Blob([npm]))
     for (const [name, [command, want]] of Object.entries(checks)) {
       await t.test(name, async () => {
