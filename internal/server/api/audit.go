@@ -28,7 +28,10 @@ func (op *operation) record() {
 		r.Reason = op.err.Error()
 	}
 	op.edge.audit.Add(r)
-	// With several servers, the response waits until its record would survive a failover.
+	// With several servers, the response waits until its changes to sandboxes and its record would survive a failover.
+	if r.Status < http.StatusBadRequest {
+		op.edge.server.Servers.FlushIndex()
+	}
 	var err error
 	switch {
 	case r.Anonymous || r.Status == http.StatusUnauthorized:

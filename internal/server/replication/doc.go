@@ -5,7 +5,7 @@
 // leader's files instead.
 //
 // Disk images are too large for the store, so each server's Images fetches them by digest. The sandbox index is not stored at all, and
-// a Feed streams it to the standbys without any guarantee.
+// a Feed streams it to the standbys, which do not acknowledge it.
 //
 // All types are safe for concurrent use. No mutex is held during I/O.
 package replication

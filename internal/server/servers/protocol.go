@@ -67,13 +67,17 @@ func (m *Manager) Handler() http.Handler {
 		}
 	})
 	mux.HandleFunc("GET "+feedPath, func(w http.ResponseWriter, r *http.Request) {
-		select {
-		case <-m.inherited:
-			_ = l.Feed.Serve(r.Context(), w, http.NewResponseController(w).Flush) // the standby reconnects
-		case <-r.Context().Done():
-		}
+		_ = l.Feed.Serve(r.Context(), w, http.NewResponseController(w).Flush, m.inherited) // the standby reconnects
 	})
 	return mux
+}
+
+// FlushIndex sends the changes of the sandbox index to the standbys. Call it before a change is acknowledged: if the sandbox's node fails
+// with the leader, the next leader has no other source. It does nothing on a single server or a node.
+func (m *Manager) FlushIndex() {
+	if m != nil && m.cfg.Leader != nil {
+		m.cfg.Leader.Feed.Flush()
+	}
 }
 
 func (m *Manager) serveHeartbeat(w http.ResponseWriter, r *http.Request) {

@@ -66,7 +66,7 @@ type Manager struct {
 	probeFailures map[string]int
 	// applicants are the hosts that wait for approval, by the ID of their token.
 	applicants map[string]applicant
-	// inherited is closed once the index is complete enough to be sent to the standbys.
+	// inherited is closed once the index is complete enough to replace the copies of the standbys.
 	inherited chan struct{}
 }
 
