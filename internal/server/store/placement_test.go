@@ -117,6 +117,27 @@ func TestReplica(t *testing.T) {
 	})
 }
 
+// A node's report and the reconciler both delete the record of an ended sandbox.
+func TestConcurrentRemovalsOfAReplicaDoNotConflict(t *testing.T) {
+	onBothBackends(t, func(t *testing.T, s *Store) {
+		r := types.Replica{ID: "one", Home: "aaaaaa", Generation: 4, Checkpoint: "p1"}
+		for range 20 {
+			if err := s.CreateReplica(t.Context(), r); err != nil {
+				t.Fatal(err)
+			}
+			var removals sync.WaitGroup
+			errs := make([]error, 8)
+			for i := range errs {
+				removals.Go(func() { errs[i] = s.RemoveReplica(t.Context(), r) })
+			}
+			removals.Wait()
+			if left := slices.DeleteFunc(errs, func(err error) bool { return errors.Is(err, errdefs.ErrNotFound) }); len(left) != 1 || left[0] != nil {
+				t.Fatalf("results other than ErrNotFound: %v; want one success", left)
+			}
+		}
+	})
+}
+
 func TestKillIntents(t *testing.T) {
 	onBothBackends(t, func(t *testing.T, s *Store) {
 		k := types.KillIntent{ID: "one", Node: "aaaaaa"}

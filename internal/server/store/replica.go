@@ -1,6 +1,7 @@
 package store
 
 import (
+	"cmp"
 	"context"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
@@ -37,13 +38,17 @@ func (pr *PlacementRecords) UpdateReplica(ctx context.Context, old, next types.R
 	return pr.commitOrConflict(ctx, "replica", string(old.ID), when, then)
 }
 
-// RemoveReplica deletes the record if it equals old. Errors: those of UpdateReplica.
+// RemoveReplica deletes the record if it equals old. Errors: those of UpdateReplica. A concurrent deletion gives ErrNotFound.
 func (pr *PlacementRecords) RemoveReplica(ctx context.Context, old types.Replica) error {
 	when, then, err := pr.replicaOps(ctx, old, nil)
 	if err != nil {
 		return err
 	}
-	return pr.commitOrConflict(ctx, "replica", string(old.ID), when, then)
+	if err = pr.commitOrConflict(ctx, "replica", string(old.ID), when, then); isConflict(err) {
+		_, readErr := pr.replicas().get(ctx, string(old.ID))
+		return cmp.Or(readErr, err)
+	}
+	return err
 }
 
 // MoveReplica atomically replaces the record old and commits the placement on the new node.
