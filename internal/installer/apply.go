@@ -74,6 +74,9 @@ func (in *Installer) Apply(ctx context.Context, p Plan) Outcome {
 	server, usable := in.contact, in.healthy(in.contact)
 	isNode := func(m Member) bool { return m.Role == RoleNode }
 	failed := in.applyServers(ctx, work, slices.DeleteFunc(slices.Clone(p.Gone), isNode), &out)
+	if failed == nil {
+		in.queryAccess(ctx)
+	}
 	if usable {
 		out.Access, out.Command, out.SSH, out.Domain = server.facts.Access, CommandOf(server.facts.system()), server.sshArguments(), server.domain()
 	}
@@ -92,6 +95,13 @@ func (in *Installer) Apply(ctx context.Context, p Plan) Outcome {
 	in.shareRoster(ctx, &p)
 	out.Hosts, out.Ports = in.results(&p), append(in.openPorts(), in.nfsPorts()...)
 	return out
+}
+
+// queryAccess repeats the query of a contact that was running but did not respond during the plan, as one without a leader. It fails the
+// contact if that still does not respond.
+func (in *Installer) queryAccess(ctx context.Context) {
+	in.each(func(v *session) bool { return v == in.contact && in.healthy(v) && v.facts.Running && v.facts.APIURL == "" },
+		func(v *session) error { return in.applyMember(ctx, v, &HostPlan{}, nil, nil) })
 }
 
 func (in *Installer) results(p *Plan) (out []Result) {

@@ -47,6 +47,7 @@ case "$request" in
 		[ "$(cat "$STATE/die" 2>/dev/null)" != "$step" ] || { rm "$STATE/die"; exit 137; }
 		printf %s "$role" > "$STATE/$step"
 	done
+	[ ! -e "$STATE/unavailable" ] || { echo '{"error":"the servers have no leader"}'; exit; }
 	echo '{"done":true,"api_url":"http://127.0.0.1:3000"}' ;;
 esac
 `

@@ -49,6 +49,20 @@ func TestServerFailsToRestart(t *testing.T) {
 	}
 }
 
+// TestServerRespondsAfterThePlan repeats an installation whose running server gave no facts, as one without a leader does. The outcome
+// must have its address, or the smoke test would be skipped.
+func TestServerRespondsAfterThePlan(t *testing.T) {
+	c := newFakeCluster(t, 2, 0)
+	c.install(t.Context())
+	if p, out := c.install(t.Context()); p.Changes() || out.Failed() || out.APIURL == "" {
+		t.Errorf("%+v, %+v; want no changes, and the address of the API", p.Hosts, out)
+	}
+	c.write(filepath.Join(c.states, "m0", "unavailable"), "")
+	if _, out := c.install(t.Context()); !strings.Contains(out.Hosts[0].Error, "no leader") {
+		t.Errorf("%+v; want a failure of the server that still does not respond", out.Hosts)
+	}
+}
+
 // TestRemoveChecksAllHosts checks that nothing is removed if one host fails its check.
 func TestRemoveChecksAllHosts(t *testing.T) {
 	c := newFakeCluster(t, 3, 0)

@@ -127,6 +127,7 @@ kube-node
 			}
 		}
 	})
+	t.Run("starting", func(t *testing.T) { installedWhileStarting(t, s, server) })
 	t.Run("smoke", func(t *testing.T) {
 		for m, want := range map[*harness.Machine]string{server: "command, network, file, port and kill tests passed", one: "registered with " + server.Addr.String()} {
 			if out, code := m.Inside(t.Context(), "/usr/local/bin/cloister", "smoke"); code != 0 || !strings.Contains(out, want) {
@@ -160,6 +161,23 @@ kube-node
 			}
 		}
 	})
+}
+
+// installedWhileStarting repeats the installation while the server's daemon has its lock but no socket, as during its start.
+func installedWhileStarting(t *testing.T, s *site, server *harness.Machine) {
+	t.Helper()
+	socket := filepath.Join(server.DataDir(), "cloister.sock")
+	if err := os.Rename(socket, socket+".hidden"); err != nil {
+		t.Fatal(err)
+	}
+	restored := make(chan error, 1)
+	time.AfterFunc(5*time.Second, func() { restored <- os.Rename(socket+".hidden", socket) })
+	defer func() {
+		if err := <-restored; err != nil {
+			t.Error(err)
+		}
+	}()
+	installedAgain(t, s)
 }
 
 // noCopies checks that no temporary copy of the binary remains on the hosts.

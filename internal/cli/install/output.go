@@ -92,6 +92,10 @@ func (ic commands) outcome(w io.Writer, o *installer.Outcome) {
 	if o.Failed() {
 		return
 	}
+	if o.APIURL == "" {
+		_, _ = fmt.Fprintln(w, "\nThe server is not running, so no sandbox was tested. To start it, run the command without --limit.")
+		return
+	}
 	welcome(w, o)
 }
 

@@ -19,3 +19,12 @@ func TestWelcomeForRemoteClients(t *testing.T) {
 		}
 	}
 }
+
+// TestStoppedServerIsNotCalledReady checks the report of a run whose --limit has left a stopped server alone.
+func TestStoppedServerIsNotCalledReady(t *testing.T) {
+	var output strings.Builder
+	commands{}.outcome(&output, &installer.Outcome{Hosts: []installer.Result{{Host: "one", Role: installer.RoleNode}}})
+	if got := output.String(); strings.Contains(got, "is ready") || !strings.Contains(got, "The server is not running") {
+		t.Errorf("got %q; want it to name the stopped server", got)
+	}
+}

@@ -32,6 +32,7 @@ func (w *worker) inspect(ctx context.Context) (*installer.Facts, error) {
 	if _, err := upgrade.Await(ctx, w.cfg.DataDir); err != nil { // it may outlive an interrupted command
 		return nil, err
 	}
+	w.awaitDaemon(ctx)
 	standing, err := join.ReadState(w.cfg.DataDir)
 	if err != nil {
 		return nil, err

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
 	"os/exec"
 	"strings"
 	"time"
@@ -12,6 +13,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/daemon/datadir"
 	"github.com/cloister-dev/cloister/internal/daemon/systemd"
 	"github.com/cloister-dev/cloister/internal/installer"
+	"github.com/cloister-dev/cloister/internal/lib/retry"
 )
 
 // start starts or restarts the daemon and waits until it is ready. Sandboxes continue to run.
@@ -54,6 +56,34 @@ func (w *worker) startArgs() []string {
 		args = append(args, "--config", w.settingsFile())
 	}
 	return args
+}
+
+const (
+	// socketTimeout is how long a running daemon may take to open its socket, and socketPollInterval the time between the checks.
+	socketTimeout      = 2 * time.Minute
+	socketPollInterval = 100 * time.Millisecond
+)
+
+// awaitDaemon waits while a process has locked the data directory but does not listen on its socket. That is a daemon that is starting or
+// stopping, for example after an interrupted installation.
+func (w *worker) awaitDaemon(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, socketTimeout)
+	defer cancel()
+	for first := true; w.lacksSocket(ctx) && retry.Wait(ctx, socketPollInterval); first = false {
+		if first {
+			w.progress("waiting for the daemon to start or stop")
+		}
+	}
+}
+
+func (w *worker) lacksSocket(ctx context.Context) bool {
+	conn, err := new(net.Dialer).DialContext(ctx, "unix", datadir.SocketPath(w.cfg.DataDir))
+	if err == nil {
+		_ = conn.Close() // nothing was sent
+		return false
+	}
+	_, held := datadir.HolderOf(w.cfg.DataDir)
+	return held
 }
 
 // statusPollInterval is how often the unit's status is polled during a start.
