@@ -93,12 +93,13 @@ func TestFullDiskFreezesTheWriter(t *testing.T) {
 	}
 }
 
-// TestFullMemoryPausesTheCause lets all sandboxes fit into the budget, so that a starved daemon does not fail the test.
+// TestFullMemoryPausesTheCause lets all sandboxes fit into the budget, so that a starved daemon does not fail the test. The cause
+// writes random data: a checkpoint omits pages of zeros, so their sandbox would fit again immediately.
 func TestFullMemoryPausesTheCause(t *testing.T) { //nolint:tparallel // each case takes 1 GiB of memory
 	t.Parallel()
-	t.Run("one burst", func(t *testing.T) { exhaustMemory(t, 245, "dd if=/dev/zero of=/dev/shm/a bs=1M count=570") })
+	t.Run("one burst", func(t *testing.T) { exhaustMemory(t, 245, "dd if=/dev/urandom of=/dev/shm/a bs=1M count=570") })
 	t.Run("continued growth", func(t *testing.T) {
-		exhaustMemory(t, 255, "dd if=/dev/zero of=/dev/shm/a bs=1M count=540 && for ((i = 0; i < 15; i++)); do sleep 1; dd if=/dev/zero of=/dev/shm/$i bs=1M count=2; done")
+		exhaustMemory(t, 255, "dd if=/dev/urandom of=/dev/shm/a bs=1M count=540 && for ((i = 0; i < 15; i++)); do sleep 1; dd if=/dev/zero of=/dev/shm/$i bs=1M count=2; done")
 	})
 }
 
@@ -118,6 +119,10 @@ func exhaustMemory(t *testing.T, neighborMiB int, grow string) {
 	}
 	run(t, d, largest, "(sleep 2; "+grow+"; echo status $? >done) </dev/null >/dev/null 2>&1 &")
 	awaitReason(t, d, largest, "paused", "its node is low on memory, and sandbox "+largest)
+	pause(t.Context(), 2*time.Second) // the node considers a resume every second
+	if s, err := d.Client().GetSandbox(t.Context(), largest); err != nil || s.State != "paused" {
+		t.Errorf("before its neighbors have freed memory, the sandbox is %s, %v; want paused", s.State, err)
+	}
 	for _, id := range neighbors {
 		awaitReason(t, d, id, "running", "")
 		run(t, d, id, "rm /dev/shm/a")
