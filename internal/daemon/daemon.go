@@ -341,6 +341,9 @@ func (d *daemon) serve(ctx context.Context) error {
 			d.saveIfHostStops(loopCtx)
 			d.announceShutdown(loopCtx)
 			d.linger(frontCtx)
+			if !d.predecessor.Waits() { // it would serve the same sockets again
+				d.handover.Quiesce(frontCtx)
+			}
 			d.dismissClients()
 		case s := <-d.successions:
 			d.leaving.Store(s)

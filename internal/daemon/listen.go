@@ -37,7 +37,9 @@ type endpoint struct {
 
 // listenTCP opens a TCP listener. Its error names the setting to change.
 func listenTCP(ctx context.Context, setting, addr string) (net.Listener, error) {
-	l, err := (&net.ListenConfig{}).Listen(ctx, "tcp", addr)
+	var config net.ListenConfig
+	config.SetMultipathTCP(false) // such a socket accepts no filter, which Quiesce needs
+	l, err := config.Listen(ctx, "tcp", addr)
 	if err != nil {
 		return nil, fmt.Errorf("listen on %s: %w; choose another address with --%s, or run `cloister doctor` to find the process that uses it", addr, err, setting)
 	}
