@@ -100,8 +100,13 @@ func (in *Installer) Apply(ctx context.Context, p Plan) Outcome {
 // queryAccess repeats the query of a contact that was running but did not respond during the plan, as one without a leader. It fails the
 // contact if that still does not respond.
 func (in *Installer) queryAccess(ctx context.Context) {
-	in.each(func(v *session) bool { return v == in.contact && in.healthy(v) && v.facts.Running && v.facts.APIURL == "" },
-		func(v *session) error { return in.applyMember(ctx, v, &HostPlan{}, nil, nil) })
+	v := in.contact
+	if !in.healthy(v) || !v.facts.Running || v.facts.APIURL != "" {
+		return
+	}
+	if err := in.applyMember(ctx, v, &HostPlan{}, nil, nil); err != nil {
+		in.fail(v, err)
+	}
 }
 
 func (in *Installer) results(p *Plan) (out []Result) {
