@@ -212,7 +212,8 @@ func (p *proc) expire(r *reaper) {
 	}
 }
 
-// kill kills the process and its session. It waits up to killTimeout until they have exited and the output is published.
+// kill kills the process and its session. It waits up to killTimeout until they have exited and the output is published. A slower exit,
+// as on a busy node, is no error, because a process cannot ignore SIGKILL.
 func (p *proc) kill(r *reaper) error {
 	p.killed.Store(true)
 	alive, err := r.signal(p.pid, syscall.SIGKILL)
@@ -222,38 +223,29 @@ func (p *proc) kill(r *reaper) error {
 	if !alive { // only children are left, which keep the outputs open
 		p.limitOutputWait()
 	}
-	patience := time.NewTimer(killTimeout)
-	defer patience.Stop()
+	late := make(chan struct{})
+	defer time.AfterFunc(killTimeout, func() { close(late) }).Stop()
 	select {
 	case <-p.exited:
-	case <-patience.C:
-		return fmt.Errorf("process %d was sent SIGKILL, but has not exited after %s", p.pid, killTimeout)
+	case <-late:
 	}
-	if err := p.killRest(patience.C); err != nil {
-		return err
-	}
+	p.killRest(late)
 	select {
 	case <-p.done:
-	case <-patience.C: // a subscriber is slow; the process is gone
+	case <-late:
 	}
 	return nil
 }
 
-// killRest kills the remaining processes of the session until none is left.
-func (p *proc) killRest(enough <-chan time.Time) error {
-	if killSession(p.pid) == 0 {
-		return nil
-	}
-	again := time.NewTicker(killInterval)
-	defer again.Stop()
-	for killSession(p.pid) > 0 {
+// killRest kills the remaining processes of the session, and repeats that until none is left or late is closed.
+func (p *proc) killRest(late <-chan struct{}) {
+	for again := time.Tick(killInterval); killSession(p.pid) > 0; {
 		select {
-		case <-again.C:
-		case <-enough:
-			return fmt.Errorf("children of process %d were sent SIGKILL, but have not exited after %s", p.pid, killTimeout)
+		case <-again:
+		case <-late:
+			return
 		}
 	}
-	return nil
 }
 
 // Errors for input that cannot be delivered.

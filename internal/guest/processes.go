@@ -145,7 +145,7 @@ func (t *processes) killAll() {
 	killing.Wait()
 }
 
-// signal sends sig to a process and its group. For SIGKILL it waits until the process is reaped.
+// signal sends sig to a process and its group. For SIGKILL it also waits for the exit, up to killTimeout.
 func (t *processes) signal(p *proc, sig syscall.Signal) error {
 	if sig == syscall.SIGKILL {
 		return p.kill(t.reaper)
