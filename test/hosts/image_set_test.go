@@ -10,7 +10,6 @@ import (
 	"strings"
 	"sync"
 	"testing"
-	"time"
 
 	v1 "github.com/google/go-containerregistry/pkg/v1"
 	"github.com/google/go-containerregistry/pkg/v1/mutate"
@@ -204,12 +203,7 @@ func TestImageSetUpgrade(t *testing.T) {
 		t.Errorf("build on an image of 0.4: %v", err)
 	}
 
-	dir := imageDir(t, c, node, "newest")
-	f, err := os.OpenFile(dir+"/rootfs.erofs", os.O_WRONLY, 0)
-	_, writeErr := f.WriteAt(make([]byte, setBytes), 0)
-	if err := errors.Join(err, writeErr, f.Close(), os.Chtimes(dir, time.Time{}, time.Unix(1, 0))); err != nil {
-		t.Fatal(err)
-	}
+	damageImage(t, imageDir(t, c, node, "newest"))
 	upgradeHost(t, c, node)
 	c.Wait("the scrub", func(context.Context) bool { return len(node.LogLines("image damaged", 1)) > 0 })
 	set.startOn(c, "newest", node)
