@@ -69,6 +69,10 @@ func unitParts() []part {
 			// Each of these compiles most of the server again.
 			"internal/server/iam/users", "internal/server/imagecache", "internal/server/injection", "internal/server/migration", "internal/server/networks", "internal/server/projects",
 		),
+		{ // these try every field of every route
+			tier: tierIntegration, paths: []string{"internal/server/api"}, tests: []string{"TestEveryNumberHasAMaximum", "TestEveryNumberIsDescribed"},
+			timeout: 15 * time.Minute,
+		},
 	}
 }
 
@@ -114,7 +118,10 @@ func consoleParts() []part {
 
 func sdkParts() []part {
 	return []part{
-		smoke("test/e2e", "TestSandboxTutorial"),
+		{ // first, because other smoke tests wait for its bootstrap of Debian
+			tier: tierQuick, paths: []string{"test/e2e"}, tests: []string{"TestSandboxTutorial"}, first: []string{"TestSandboxTutorial"},
+			weight: oneCPU, timeout: 15 * time.Minute,
+		},
 		{tier: tierIntegration, paths: []string{"test/e2e"}, weight: oneCPU, timeout: 15 * time.Minute},
 		{
 			tier: tierSlow, paths: []string{"test/e2e/environment_*"}, weight: oneCPU, timeout: 25 * time.Minute,
