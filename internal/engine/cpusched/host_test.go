@@ -72,6 +72,7 @@ func simulate(t *testing.T, cpus int, test func(t *testing.T, h *simHost)) {
 		h.stop = func() { cancel(); running.Wait() }
 		defer h.stop()
 		<-time.After(time.Millisecond) // so that no step of the kernel coincides with a tick
+		synctest.Wait()
 		test(t, h)
 	})
 }
@@ -147,6 +148,7 @@ func (h *simHost) run(d time.Duration, each ...func()) {
 	for ; d > 0; d -= simStep {
 		h.divideCPUs()
 		<-time.After(simStep)
+		synctest.Wait() // tests read what the scheduler has written, without mu
 		for _, f := range each {
 			f()
 		}
