@@ -51,11 +51,14 @@ func Release(tb testing.TB, released string) string {
 	return program
 }
 
-// ReleaseSource returns a temporary directory with the source tree of a released commit.
+// ReleaseSource returns a temporary directory with the source tree of a released commit. The tree gets today's version of wireguard-go,
+// because not every module proxy serves the one that 0.2 to 0.5 require.
 func ReleaseSource(tb testing.TB, released string) string {
 	tb.Helper()
 	tree := tb.TempDir()
-	shell(tb, `git archive "$0" | tar -x -C "$1"`, released, tree)
+	shell(tb, `git archive "$0" | tar -x -C "$1"
+		sed -i "s|$2 v.*|$(grep -o "$2 v.*" go.mod)|" "$1/go.mod"
+		grep "^$2 " go.sum >>"$1/go.sum"`, released, tree, "golang.zx2c4.com/wireguard")
 	return tree
 }
 
