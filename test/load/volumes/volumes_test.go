@@ -50,7 +50,7 @@ func (t times) median(name string) float64 {
 
 // BenchmarkWork runs the same workloads on each kind of storage in turn, and compares the medians.
 func BenchmarkWork(b *testing.B) {
-	tree := harness.TinyTree(b)
+	tree := harness.TinyTree(b, "git", "node", "tar", "dd")
 	if out, err := exec.Command("testdata/tools", tree).CombinedOutput(); err != nil {
 		b.Fatalf("%v: %s", err, out)
 	}
