@@ -52,6 +52,12 @@ func (f *NodeTable) anyAlive(now time.Time, want func(*nodeEntry) bool) bool {
 	return false
 }
 
+// NoneHas reports whether has is false although all live nodes have registered. It calls has again after that check, because a node can
+// register in between.
+func (f *NodeTable) NoneHas(has func() bool) bool {
+	return !has() && !f.HasUnregistered(time.Now()) && !has()
+}
+
 // HasUnreported reports whether a live node may have sandboxes that it has not reported since the server started.
 func (f *NodeTable) HasUnreported(now time.Time) bool {
 	return f.anyAlive(now, func(m *nodeEntry) bool { return !m.seenSinceStart })

@@ -72,10 +72,11 @@ const imagePollInterval = 50 * time.Millisecond
 func (c *Manager) EnsureTemplate(ctx context.Context, spec BuildSpec) (types.Template, types.Build, error) {
 	t, b, err := c.ResolveBuild(ctx, spec.Name)
 	for ; err == nil && ctx.Err() == nil; retry.Wait(ctx, imagePollInterval) {
-		if c.isAvailableToAll(&b) {
+		available := func() bool { return c.isAvailableToAll(&b) }
+		if available() {
 			return t, b, nil
 		}
-		if !c.cluster.Nodes.HasUnregistered(time.Now()) {
+		if c.cluster.Nodes.NoneHas(available) {
 			break
 		}
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"strings"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -147,10 +148,12 @@ func TestEnsureTemplateWaitsForNodes(t *testing.T) {
 		c.Join(t, other)
 		c.Restart(t, nil)
 		c.Join(t, other)
-		go func() {
+		var joining sync.WaitGroup
+		defer joining.Wait()
+		joining.Go(func() {
 			servertest.Sleep(time.Second)
 			c.Join(t, c.Node)
-		}()
+		})
 		_, b, err := c.Templates.EnsureTemplate(t.Context(), templates.BuildSpec{Name: "base", Recipe: servertest.RecipeFrom("debian:bookworm")})
 		if err != nil || b.State != types.BuildReady || len(other.Requests()) > 0 {
 			t.Errorf("%+v, %v, built by the other node: %d", b, err, len(other.Requests()))

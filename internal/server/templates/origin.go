@@ -114,7 +114,8 @@ func (c *Manager) Use(ctx context.Context, t *types.Template, b types.Build) (ty
 }
 
 func (c *Manager) isEvicted(user types.Project, b *types.Build) bool {
-	return CanPull(b) && !c.cluster.Limits.Standalone && !c.cluster.Nodes.HasSource(user, b.ImageDigest) && !c.cluster.Nodes.HasUnregistered(time.Now())
+	nodes := c.cluster.Nodes
+	return CanPull(b) && !c.cluster.Limits.Standalone && nodes.NoneHas(func() bool { return nodes.HasSource(user, b.ImageDigest) })
 }
 
 func (c *Manager) pullAgain(ctx context.Context, id types.TemplateID, build string, user types.Project) (types.Build, error) {

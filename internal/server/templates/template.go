@@ -232,7 +232,7 @@ func (c *Manager) GetUsable(ctx context.Context, ref string) (types.Template, er
 	if err != nil {
 		return types.Template{}, errdefs.NotFoundf("%v", err)
 	}
-	if nodes := c.cluster.Nodes; t.Kind == types.TemplateBuilt && !CanPull(&b) && !nodes.Fetchable(b.ImageDigest) && !nodes.HasUnregistered(time.Now()) {
+	if nodes := c.cluster.Nodes; t.Kind == types.TemplateBuilt && !CanPull(&b) && nodes.NoneHas(func() bool { return nodes.Fetchable(b.ImageDigest) }) {
 		return types.Template{}, errdefs.NotFoundf("the image of template %q was not found on any ready node", ref)
 	}
 	return t, nil
