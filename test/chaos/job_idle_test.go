@@ -26,8 +26,9 @@ type usage struct{ processes, mounts, descriptors, memoryMiB, diskMiB, imageMiB 
 
 // measure returns the highest usage of the hosts, once the default template is built.
 func (j *job) measure() (most usage) {
+	api := j.cluster.Client()
 	j.cluster.Wait("the default template", func(ctx context.Context) bool {
-		t, err := j.cluster.Client().GetTemplate(ctx, "base")
+		t, err := api.GetTemplate(ctx, "base")
 		return err == nil && len(t.Builds) > 0 && t.Builds[0].ImageDigest != ""
 	})
 	for _, m := range j.hosts() {

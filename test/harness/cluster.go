@@ -130,7 +130,9 @@ func (c *Cluster) Join(m *Machine, role string, flags ...string) *Machine {
 
 // Node returns the server's record of a host's node.
 func (c *Cluster) Node(ctx context.Context, m *Machine) (client.Node, error) {
-	return c.Client().GetNode(ctx, m.Name)
+	api := c.Client()
+	defer api.Close() // a poll would otherwise leave the daemon one connection per call, for a minute
+	return api.GetNode(ctx, m.Name)
 }
 
 // Machine returns the host of the node with the given ID.
