@@ -355,7 +355,10 @@ func (s Disk) fillFile(ctx context.Context) error {
 	if err := s.updateCapacity(); err != nil {
 		return err
 	}
-	return runTool(ctx, tool, "-d", s.node)
+	if err := runTool(ctx, tool, "-d", s.node); err != nil {
+		return err
+	}
+	return s.writeSuperblock()
 }
 
 // mount attaches the image to a loop device, unless another mount namespace has it attached, and mounts it.
@@ -369,7 +372,7 @@ func (s Disk) mount(ctx context.Context) error {
 	}
 	defer func() { _ = dev.Close() }() // the mount keeps the device open
 	// By default, XFS preallocates up to a growing file's size. One write could then take most of reserved-disk.
-	err = unix.Mount(dev.Name(), s.node, "xfs", unix.MS_NOATIME, "allocsize=1m")
+	err = s.mountAfterCrash(ctx, func() error { return unix.Mount(dev.Name(), s.node, "xfs", unix.MS_NOATIME, "allocsize=1m") })
 	switch {
 	case errors.Is(err, unix.ENODEV):
 		return errdefs.Unsupportedf("this kernel has no XFS: load the module xfs, or use --storage dir")
