@@ -2,10 +2,10 @@ package loopfs
 
 import (
 	"errors"
-	"fmt"
 	"os"
 	"path/filepath"
 	"runtime"
+	"strconv"
 	"testing"
 
 	"golang.org/x/sys/unix"
@@ -39,7 +39,7 @@ func crash(t *testing.T, s Disk) {
 func spread(t *testing.T, s Disk, files []string) []string {
 	t.Helper()
 	for range 10 { // each directory goes into the next group
-		name := filepath.Join(s.node, fmt.Sprint(len(files)), "file")
+		name := filepath.Join(s.node, strconv.Itoa(len(files)), "file")
 		if err := errors.Join(os.Mkdir(filepath.Dir(name), 0o700), durable.Write(name, []byte(name), 0o600)); err != nil {
 			t.Fatal(err)
 		}
