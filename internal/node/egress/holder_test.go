@@ -1,6 +1,7 @@
 package egress
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"net"
@@ -31,7 +32,7 @@ func (l *lab) killHolders() {
 	l.tb.Helper()
 	for range len(l.holders) {
 		p := <-l.holders
-		must(l.tb, errors.Join(p.Kill(), p.Wait(l.tb.Context())))
+		must(l.tb, errors.Join(p.Kill(), p.Wait(context.Background())))
 		p.Close()
 	}
 }

@@ -112,6 +112,7 @@ func newLab(tb testing.TB) *lab {
 		n := l.newNode()
 		defer n.Close()
 		must(tb, n.Purge(context.Background()))
+		l.killHolders() // one that has not yet noticed the purge would stay for the next lab's guests
 	})
 	return l
 }
