@@ -109,6 +109,9 @@ func (m *Machine) Start(args ...string) {
 // Use sets the binary for later starts.
 func (m *Machine) Use(program string) { m.binary = program }
 
+// Uses reports whether program is the host's binary.
+func (m *Machine) Uses(program string) bool { return m.binary == program }
+
 // Again repeats the last start, with additional arguments.
 func (m *Machine) Again(more ...string) {
 	m.lab.tb.Helper()
