@@ -61,7 +61,7 @@ func TestLogin(t *testing.T) {
 	if os.Geteuid() == 0 { // root uses the socket if no URL is set
 		w.env = append(w.env, "CLOISTER_API_URL="+url)
 	}
-	if out := w.must("session", "ls"); strings.Count(out, "ada") != 1 {
+	if out := w.must("session", "ls"); strings.Count(out, " ada ") != 1 {
 		t.Errorf("%s", out)
 	}
 	w.must("sandbox", "ls")

@@ -81,7 +81,7 @@ func joinsRefused(t *testing.T, c *harness.Cluster, used, fresh string) {
 		{"expired", at, short.Text, "expired on", nil},
 		{"another role", at, c.Token("proxy").Text, "is for a proxy, not for a node", nil},
 		{"not a token", at, "v1.nothing", "token", nil},
-		{"another secret", at, fresh[:len(fresh)-4] + "0000", "its secret is wrong", nil},
+		{"another secret", at, fresh[:len(fresh)-12] + "000000000000", "its secret is wrong", nil},
 		{"name already taken", at, fresh, ", which is ready; choose another with --node-name", []string{"--name", c.Nodes[0].Name}},
 		{"server", at, fresh, "is for a node, not for a server", []string{"--role", "server"}},
 		{"connection refused", net.JoinHostPort(c.Server.Addr.String(), "9"), fresh, "cannot connect", nil},

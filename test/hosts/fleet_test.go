@@ -18,6 +18,7 @@ import (
 	"testing"
 
 	"github.com/cloister-dev/cloister/client"
+	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/test/harness"
 )
 
@@ -183,7 +184,7 @@ func (f fleet) cut(t *testing.T) {
 		t.Errorf("sandbox killed during the partition: %v; want 502 with not found", err)
 	}
 	f.Wait("the proxy to report that it is stale", func(ctx context.Context) bool { return metric(ctx, cut, "cloister_routes_stale_seconds") > 0 })
-	if _, err := ask(t.Context(), cut, "i"+doomed.ID[1:len(doomed.ID)-1]+"x", "/ok"); statusOf(err) != http.StatusServiceUnavailable {
+	if _, err := ask(t.Context(), cut, string(types.NewSandboxID(types.NodeID(doomed.NodeID))), "/ok"); statusOf(err) != http.StatusServiceUnavailable {
 		t.Errorf("an unknown sandbox without a server: %v; want 503", err)
 	}
 	if status, body := probe(t.Context(), cut, "/readyz"); status != http.StatusOK {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
@@ -59,7 +60,7 @@ func TestLaunchWithDNSAndReset(t *testing.T) {
 	}
 	inside(two, 0, program, "reset", "--yes", "--force")
 	wiped(t, two)
-	if out := inside(one, 0, program, "node", "ls"); strings.Contains(out, "two") {
+	if out := inside(one, 0, program, "node", "ls"); slices.Contains(strings.Fields(out), "two") {
 		t.Errorf("the server still lists the host: %s", out)
 	}
 	inside(one, 0, program, "reset", "--yes", "--force")

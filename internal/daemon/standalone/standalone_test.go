@@ -110,7 +110,7 @@ func TestRejectsClusterOperations(t *testing.T) {
 	if err := json.Unmarshal([]byte(text), &box); err != nil || box.State != "running" {
 		t.Fatalf("%s, %v", text, err)
 	}
-	gone := box.ID[:len(box.ID)-3] + "xyz"
+	gone := string(types.NewSandboxID(types.SandboxID(box.ID).Node()))
 	const server = " managed by the cluster: send the request to the server at 192.0.2.1:3003"
 	for request, want := range map[string]string{
 		`PATCH /v1/nodes/mine {"cordoned":true}`:                     "change node mine: nodes are" + server,

@@ -158,7 +158,7 @@ func TestJoinRejectsInvalidRequests(t *testing.T) {
 		"cut token":               {func(r *clusterv1.JoinRequest) { r.Token = node[:90] }, errdefs.ErrInvalid, "check that it was copied completely"},
 		"another cluster's token": {func(r *clusterv1.JoinRequest) { r.Token = foreignToken }, errdefs.ErrDenied, "belongs to another cluster"},
 		"unknown":                 {func(r *clusterv1.JoinRequest) { r.Token = unknown }, errdefs.ErrDenied, "does not exist"},
-		"wrong secret":            {func(r *clusterv1.JoinRequest) { r.Token = node[:len(node)-4] + "0000" }, errdefs.ErrDenied, "secret is wrong"},
+		"wrong secret":            {func(r *clusterv1.JoinRequest) { r.Token = node[:len(node)-12] + "000000000000" }, errdefs.ErrDenied, "secret is wrong"},
 		"proxy's token":           {func(r *clusterv1.JoinRequest) { r.Token = proxy }, errdefs.ErrDenied, "is for a proxy"},
 		"server":                  {func(r *clusterv1.JoinRequest) { r.Role = clusterv1.Role_ROLE_SERVER }, errdefs.ErrUnsupported, "cannot join as a server"},
 		"no role":                 {func(r *clusterv1.JoinRequest) { r.Role = 0 }, errdefs.ErrInvalid, "must be node or proxy"},
