@@ -14,7 +14,7 @@ type Level int
 
 const (
 	// CurrentLevel is the level of this build.
-	CurrentLevel Level = 6
+	CurrentLevel Level = 7
 	// AgentLevel is the level of the newest change to the guest agent for which operators should update their templates.
 	AgentLevel Level = 6
 	// ClusterLevel is the level of the newest feature that needs a finished upgrade.
