@@ -15,6 +15,10 @@ func protectInit() {
 	WrapNamed(spareAgent, "kill")
 }
 
+// ProtectContainers makes the first process of each PID namespace ignore the signals that it does not handle, except SIGKILL and SIGSTOP
+// from outside. gVisor's flag for that has no effect on a restored kernel.
+func ProtectContainers(k *kernel.Kernel) { k.SetSignalUnkillablePolicy(kernel.SignalUnkillableLinux) }
+
 // spareAgent sends a signal for all processes to each in turn, because gVisor spares only PID 1.
 func spareAgent(call kernel.SyscallFn) kernel.SyscallFn {
 	return func(t *kernel.Task, n uintptr, args arch.SyscallArguments) (uintptr, *kernel.SyscallControl, error) {

@@ -29,6 +29,8 @@ func installCgroups() {
 	compat.WrapNamed(mountBefore(cgroupRoot, "dockerd", "containerd", "buildkitd", "podman", "runc", "crun"), "statfs")
 	compat.WrapNamed(mountBefore("/etc/init.d/docker"), "execve") // would mount v1
 	compat.WrapNamed(acceptDeviceFilters, "bpf")
+	compat.WrapNamed(completeNewCgroup(func(a arch.SyscallArguments) file { return file{linux.AT_FDCWD, a[0], false} }), "mkdir")
+	compat.WrapNamed(completeNewCgroup(func(a arch.SyscallArguments) file { return file{a[0].Int(), a[1], false} }), "mkdirat")
 }
 
 // cgroupType is gVisor's cgroup v2. It takes over the controllers that the guest has not mounted as v1.
@@ -40,6 +42,7 @@ func (c cgroupType) GetFilesystem(ctx context.Context, v *vfs.VirtualFilesystem,
 		return nil, nil, err
 	}
 	k := kernel.KernelFromContext(ctx)
+	completeCgroups(k, k.Cgroup2FS().RootCgroup())
 	mu, hierarchies := private.CgroupMountsMu.Locker(k), private.CgroupMounts.Of(k)
 	mu.Lock()
 	defer mu.Unlock()

@@ -45,6 +45,9 @@ var RegisterState = sync.OnceFunc(func() { //nolint:gochecknoglobals // gVisor's
 func Begin(k *kernel.Kernel) {
 	register(k, overlayType{})
 	register(k, cgroupType{})
+	if k.Cgroup2FS().EverMounted() {
+		completeCgroups(k, k.Cgroup2FS().RootCgroup()) // for a checkpoint from before 0.7
+	}
 }
 
 // Suspended calls save with gVisor's own file system types in place. Preconditions: the kernel is paused.

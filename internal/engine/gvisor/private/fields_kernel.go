@@ -61,6 +61,10 @@ var (
 	CgroupMounts   = field[map[string]*kernel.CgroupMount]("pkg/sentry/kernel.Kernel", "cgroupMountsMap")
 	CgroupMountsMu = opaque("pkg/sentry/kernel.Kernel", "cgroupMountsMapMu", "cgroupMountsMutex")
 
+	CgroupFileGroup      = opaque("pkg/sentry/fsimpl/cgroup2fs.cgroupInterfaceFile", "c", "*cgroup")
+	CgroupHighController = opaque("pkg/sentry/fsimpl/cgroup2fs.memoryHigh", "m", "*memory")
+	CgroupHighBytes      = field[atomicbitops.Int64]("pkg/sentry/fsimpl/cgroup2fs.memory", "highBytes")
+
 	EpollMu        = field[sync.Mutex]("pkg/sentry/vfs.EpollInstance", "interestMu")
 	EpollInterests = opaque("pkg/sentry/vfs.EpollInstance", "interest", "map[epollInterestKey]*epollInterest")
 	EpollFile      = field[*vfs.FileDescription]("pkg/sentry/vfs.epollInterest", "key.file")

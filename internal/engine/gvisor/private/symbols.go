@@ -3,6 +3,7 @@ package private
 import (
 	"net"
 	"os"
+	"reflect"
 	"sync/atomic"
 	"unsafe"
 
@@ -71,6 +72,11 @@ func TypeFingerprint() uint64
 //
 //go:linkname CachedFingerprint gvisor.dev/gvisor/pkg/state.fingerprint
 var CachedFingerprint atomic.Uint64 //nolint:gochecknoglobals // as above
+
+// SavedTypes contains the registered types by their names in checkpoints.
+//
+//go:linkname SavedTypes gvisor.dev/gvisor/pkg/state.globalTypeDatabase
+var SavedTypes map[string]reflect.Type //nolint:gochecknoglobals // as above
 
 // JoinNetwork moves the calling goroutine into a network namespace.
 //

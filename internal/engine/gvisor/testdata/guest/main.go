@@ -58,6 +58,8 @@ func main() {
 		fmt.Print(patched(arg))
 	case "signal":
 		fmt.Print(signalInit())
+	case "first":
+		firstProcess()
 	}
 }
 
@@ -336,6 +338,10 @@ func answer(cmd, arg string) string {
 		return calls(cmd, arg)
 	case "netlink", "loopback":
 		return fmt.Sprint(loopback(cmd))
+	case "signal-container":
+		return signalContainer()
+	case "mount-cgroups":
+		return fmt.Sprint(syscall.Mount("none", "/sys/fs/cgroup", "cgroup2", 0, ""))
 	case "mount":
 		_ = os.MkdirAll("/mnt/t", 0o755)
 		return fmt.Sprint(syscall.Mount("t", "/mnt/t", "tmpfs", 0, ""))
