@@ -40,23 +40,31 @@ func tupleOf(p []byte) string {
 
 // read updates a connection's counts, and reports whether it is still open.
 func (m *Meter) read(f *Flow) bool {
-	messages, err := m.conntrack.Execute(netlink.Message{
-		// The kernel marks its response as one of several, and only the acknowledgement ends them.
-		Header: netlink.Header{Type: unix.NFNL_SUBSYS_CTNETLINK<<8 | nl.IPCTNL_MSG_CT_GET, Flags: netlink.Request | netlink.Acknowledge},
-		Data:   append([]byte{unix.AF_INET, unix.NFNETLINK_V0, 0, 0}, f.tuple...),
-	})
-	if err == nil && len(messages) == 1 { // a kernel that does not
-		_, err = m.conntrack.Receive()
-	}
-	if err != nil || len(messages) == 0 || len(messages[0].Data) < nl.SizeofNfgenmsg {
+	entry := m.query(f.tuple)
+	if entry == nil {
 		return false
 	}
-	entry := messages[0].Data[nl.SizeofNfgenmsg:]
 	for direction, to := range map[uint16]*int64{nl.CTA_COUNTERS_ORIG: &f.Entry.SentBytes, nl.CTA_COUNTERS_REPLY: &f.Entry.ReceivedBytes} {
 		_, _ = binary.Decode(attribute(entry, direction, nl.CTA_COUNTERS_BYTES), binary.BigEndian, to) // missing if accounting was off
 	}
 	state := attribute(entry, nl.CTA_PROTOINFO, nl.CTA_PROTOINFO_TCP, nl.CTA_PROTOINFO_TCP_STATE)
 	return len(state) == 0 || state[0] < tcpLastAck || state[0] > tcpClose
+}
+
+// query returns the attributes of a connection, or nil if the kernel does not track it. The kernel responds during the write, with one
+// message. It marks that as one of several, so a netlink.Conn would wait for the others forever.
+func (m *Meter) query(tuple string) []byte {
+	const headerBytes = unix.NLMSG_HDRLEN + nl.SizeofNfgenmsg
+	request := nl.NewNetlinkRequest(unix.NFNL_SUBSYS_CTNETLINK<<8|nl.IPCTNL_MSG_CT_GET, 0)
+	request.AddRawData(append([]byte{unix.AF_INET, unix.NFNETLINK_V0, 0, 0}, tuple...))
+	if _, err := unix.Write(m.conntrack, request.Serialize()); err != nil {
+		return nil
+	}
+	n, _, err := unix.Recvfrom(m.conntrack, m.buf, unix.MSG_DONTWAIT)
+	if err != nil || n < headerBytes || binary.NativeEndian.Uint16(m.buf[4:]) == unix.NLMSG_ERROR {
+		return nil
+	}
+	return m.buf[headerBytes:n]
 }
 
 // attribute returns the data of a nested attribute, or nil.

@@ -12,7 +12,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/mdlayher/netlink"
 	"golang.org/x/sys/unix"
 
 	"github.com/cloister-dev/cloister/internal/core/types"
@@ -32,9 +31,9 @@ const (
 type Meter struct {
 	mu        sync.Mutex // held across netlink calls, which do not wait
 	packets   int        // the NFLOG socket
+	conntrack int        // the socket for queries
 	buf       []byte
-	conntrack *netlink.Conn // nil unless open
-	// flows has the connections of each guest, by their encoded tuple.
+	// flows has the connections of each guest, by their encoded tuple. It is nil unless the Meter is open.
 	flows map[netip.Addr]map[string]*Flow
 }
 
@@ -52,19 +51,19 @@ type Flow struct {
 func (m *Meter) Open(group uint16) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if m.conntrack != nil {
+	if m.flows != nil {
 		return nil
 	}
 	if err := os.WriteFile("/proc/sys/net/netfilter/nf_conntrack_acct", []byte("1"), 0); err != nil {
 		return fmt.Errorf("enable connection accounting: %w", err)
 	}
-	conntrack, err := netlink.Dial(unix.NETLINK_NETFILTER, nil)
+	conntrack, err := unix.Socket(unix.AF_NETLINK, unix.SOCK_RAW|unix.SOCK_CLOEXEC, unix.NETLINK_NETFILTER)
 	if err != nil {
 		return fmt.Errorf("open netlink: %w", err)
 	}
 	packets, err := filter.OpenPacketLog(group)
 	if err != nil {
-		return errors.Join(err, conntrack.Close())
+		return errors.Join(err, unix.Close(conntrack))
 	}
 	m.packets, m.buf, m.conntrack, m.flows = packets, make([]byte, 64<<10), conntrack, make(map[netip.Addr]map[string]*Flow)
 	return nil
@@ -74,15 +73,15 @@ func (m *Meter) Open(group uint16) error {
 func (m *Meter) Close() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if m.conntrack != nil {
-		_, _ = unix.Close(m.packets), m.conntrack.Close() // nothing is buffered
+	if m.flows != nil {
+		_, _ = unix.Close(m.packets), unix.Close(m.conntrack) // nothing is buffered
 	}
-	m.conntrack, m.flows = nil, nil
+	m.flows = nil
 }
 
 // receive starts to follow the connections that the firewall has logged since the last call.
 func (m *Meter) receive(now time.Time) {
-	for m.conntrack != nil {
+	for m.flows != nil {
 		n, _, err := unix.Recvfrom(m.packets, m.buf, unix.MSG_DONTWAIT)
 		if err != nil {
 			return
