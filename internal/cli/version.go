@@ -13,12 +13,12 @@ import (
 )
 
 // release is the version of this source tree. A release commit has the tag v<release>.
-const release = "0.6.0"
+const release = "0.7.0"
 
 // commit is set at link time by `make`, with the suffix -dirty for a modified tree. Other builds use Go's build info.
 var commit string //nolint:gochecknoglobals // the linker can only set variables
 
-// version identifies this build in the cluster, such as 0.6.0+1a2b3c4d5e6f.
+// version identifies this build in the cluster, such as 0.7.0+1a2b3c4d5e6f.
 var version = fullVersion()
 
 func fullVersion() string {
