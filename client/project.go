@@ -62,6 +62,8 @@ type Project struct {
 	RetainPaused    string `json:"retain_paused,omitempty"`
 	RetainSnapshots string `json:"retain_snapshots,omitempty"`
 	RetainTemplates string `json:"retain_templates,omitempty"`
+	// ImageNameMode is the image mode of creates from image names that select none.
+	ImageNameMode string `json:"image_name_mode,omitempty"`
 	// Services is nil if the project has none.
 	Services *[]string `json:"services,omitempty"`
 }

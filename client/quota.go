@@ -50,7 +50,7 @@ type UpdateProjectRequest struct {
 	BuildEnv *string `json:"build_env,omitempty"`
 	// ImageUser applies the USER and WORKDIR of an image to the sandboxes that are created from its name.
 	ImageUser *bool `json:"image_user,omitempty"`
-	// ImageMode is "docker" to leave the images of new builds and pulls unchanged, or "e2b" to prepare them as E2B does.
+	// ImageMode is "docker" to leave the images of new builds and pulls unchanged, "e2b" to prepare them as E2B does, or "auto" for the default.
 	ImageMode *string `json:"image_mode,omitempty"`
 	// CommandText stores the text of commands in the records of new sandboxes.
 	CommandText *bool `json:"command_text,omitempty"`

@@ -32,10 +32,11 @@ func (s *settings) workdirFor(ctx context.Context) string {
 // asDocker reports whether the sandbox's image was built in the mode docker.
 func (s *settings) asDocker() bool { return s.env["CLOISTER_IMAGE_MODE"] == "docker" }
 
-// anchor makes a relative path absolute if the sandbox has Docker's semantics, where it starts at the working directory. Otherwise
+// anchor makes a relative path absolute if it starts at the working directory: in Docker's mode, or at the server's request. Otherwise
 // resolvePath starts it at the user's home.
 func (s *settings) anchor(path string) string {
-	if !s.asDocker() || path == "" || path[0] == '/' || path[0] == '~' || s.workdir == "" {
+	inWorkdir := s.asDocker() || s.env["CLOISTER_PATHS"] == "workdir"
+	if !inWorkdir || path == "" || path[0] == '/' || path[0] == '~' || s.workdir == "" {
 		return path
 	}
 	return s.workdir + "/" + path

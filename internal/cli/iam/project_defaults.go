@@ -79,7 +79,8 @@ func (a iamCommands) projectBuildEnv() *cobra.Command {
 		Short: "Set which build variables reach a project's sandboxes",
 		Long: "Set which variables a template retains from a build through E2B's API.\n\n" +
 			"With non-secret, a variable whose name marks a credential, such as GH_TOKEN, exists only during\n" +
-			"the build. New projects have this value. Existing templates are not affected.",
+			"the build. New projects have this value. It does not apply to the tasks of Harbor, Inspect and verifiers.\n" +
+			"Existing templates are not affected.",
 		Example:           "  cloister project build-env default non-secret",
 		Args:              command.Exactly(2, "a project and non-secret, all or none"),
 		ValidArgsFunction: a.Complete(1, command.ProjectNames),
@@ -91,14 +92,16 @@ func (a iamCommands) projectBuildEnv() *cobra.Command {
 
 func (a iamCommands) projectImageMode() *cobra.Command {
 	return &cobra.Command{
-		Use:   "image-mode NAME docker|e2b",
+		Use:   "image-mode NAME auto|docker|e2b",
 		Short: "Set whether a project's images behave as in Docker or as on E2B",
 		Long: "Set what builds and pulls add to an image.\n\n" +
-			"With docker, the image's files, accounts and keys stay unchanged, its USER and WORKDIR apply, and no service starts.\n" +
-			"With e2b, the default, it gets the account user, sudo and other tools, and its services start.\n" +
+			"With docker, the image's files, accounts and keys stay unchanged, its USER and WORKDIR apply, and only a Docker\n" +
+			"that a step installed starts.\n" +
+			"With e2b, it gets the account user, sudo and other tools, and its services start.\n" +
+			"With auto, the default, image names and the tasks of Harbor, Inspect and verifiers get docker, and other builds e2b.\n" +
 			"Existing templates retain their mode until they are built again.",
-		Example:           "  cloister project image-mode evals docker",
-		Args:              command.Exactly(2, "a project and docker or e2b"),
+		Example:           "  cloister project image-mode default e2b",
+		Args:              command.Exactly(2, "a project and auto, docker or e2b"),
 		ValidArgsFunction: a.Complete(1, command.ProjectNames),
 		RunE: func(c *cobra.Command, args []string) error {
 			return a.setDefaults(c, args[0], client.UpdateProjectRequest{ImageMode: &args[1]})
@@ -165,6 +168,7 @@ func defaultsRows(w io.Writer, p *client.Project) {
 		{"create wait", p.CreateWait},
 		{"build env", p.BuildEnv},
 		{"image mode", p.ImageMode},
+		{"image names", p.ImageNameMode},
 		{"retain paused", p.RetainPaused},
 		{"retain snapshots", p.RetainSnapshots},
 		{"retain templates", p.RetainTemplates},

@@ -15,6 +15,7 @@ import (
 
 	"github.com/cloister-dev/cloister/client"
 	"github.com/cloister-dev/cloister/internal/cli/command"
+	"github.com/cloister-dev/cloister/internal/core/adapters"
 	"github.com/cloister-dev/cloister/internal/daemon/config"
 	"github.com/cloister-dev/cloister/internal/rpc/clientconn"
 )
@@ -136,7 +137,7 @@ func disturbedTable(w io.Writer, r *client.Report, selected map[string]string) {
 	for i := range shown {
 		own := maps.Clone(shown[i].Metadata)
 		maps.DeleteFunc(own, func(key, _ string) bool { return selected[key] != "" || strings.HasPrefix(key, "cloister.dev/") })
-		id, metadata := shown[i].ID, command.Pairs(trialName(own))
+		id, metadata := shown[i].ID, command.Pairs(adapters.TrialMetadata(own))
 		for _, d := range shown[i].Disturbances {
 			command.Row(w, id, d.Kind, d.Message, metadata)
 			id, metadata = "", ""
@@ -145,15 +146,6 @@ func disturbedTable(w io.Writer, r *client.Report, selected map[string]string) {
 	if more := r.DisturbedCount - len(shown); more > 0 {
 		command.Row(w, fmt.Sprintf("and %d more; -o csv lists all", more))
 	}
-}
-
-// trialName returns only the entry that names a framework's trial, if the metadata has one. Harbor sets ten others.
-func trialName(metadata map[string]string) map[string]string {
-	const key = "harbor.trial_name"
-	if name := metadata[key]; name != "" {
-		return map[string]string{key: name}
-	}
-	return metadata
 }
 
 func distributionTable(w io.Writer, all []client.Distribution) {

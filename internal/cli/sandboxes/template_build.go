@@ -99,9 +99,9 @@ func (tc templateCommands) templateBuild() *cobra.Command {
 
 // servicesFlag adds --services, which becomes the last step.
 func servicesFlag(c *cobra.Command, steps *[]client.BuildStep) {
-	c.Flags().Func("services", "`mode` for starting enabled services: on, off, systemd to run it as PID 1, or auto for only without a start command (default: auto)", func(mode string) error {
-		if !slices.Contains([]string{recipe.ServicesAuto, recipe.ServicesOn, recipe.ServicesOff, recipe.ServicesSystemd}, mode) {
-			return errors.New("expected auto, on, off or systemd")
+	c.Flags().Func("services", "`mode` for starting enabled services: on, off, docker for Docker alone, systemd to run it as PID 1, or auto for only without a start command (default: auto)", func(mode string) error {
+		if !slices.Contains([]string{recipe.ServicesAuto, recipe.ServicesDocker, recipe.ServicesOn, recipe.ServicesOff, recipe.ServicesSystemd}, mode) {
+			return errors.New("expected auto, on, off, docker or systemd")
 		}
 		*steps = []client.BuildStep{{Type: recipe.Env, Args: []string{recipe.ServicesVariable, mode}}}
 		return nil

@@ -1,6 +1,7 @@
 package types
 
 import (
+	"cmp"
 	"strings"
 	"time"
 
@@ -14,6 +15,8 @@ const (
 	MaxCreateWait = time.Hour
 	// KeyCommandText is the metadata key that the server sets on the sandboxes of a project with SandboxDefaults.CommandText.
 	KeyCommandText = LabelPrefix + "command-text"
+	// DefaultMemoryBytes is the default of the setting sandbox-memory.
+	DefaultMemoryBytes = 512 << 20
 )
 
 // The values of SandboxDefaults.BuildEnv.
@@ -39,13 +42,24 @@ type SandboxDefaults struct {
 	BuildEnv string `json:"build_env,omitempty"`
 	// ImageUser applies the USER and WORKDIR of an image to the sandboxes that are created from its name.
 	ImageUser bool `json:"image_user,omitempty"`
-	// ImageMode applies to new builds, and to creates from image names.
+	// ImageMode applies to new builds, and to creates from image names. If it is empty, their purpose decides.
 	ImageMode ImageMode `json:"image_mode,omitempty"`
+	// ImageNameMode applies to image names without ImageMode. It is E2B's in a project that used such names when that was the default. It is
+	// empty only until a server of 0.7 has examined the project.
+	ImageNameMode ImageMode `json:"image_name_mode,omitempty"`
 	// CommandText stores the text of commands in the records of sandboxes.
 	CommandText bool `json:"command_text,omitempty"`
 	// Services is valid for ParseServices. Like Retention, it also applies to existing objects.
 	Services  string    `json:"services,omitempty"`
 	Retention Retention `json:"retention,omitzero"`
+}
+
+// ModeOfImageNames returns the image mode of creates and pulls that select none.
+func (d SandboxDefaults) ModeOfImageNames() ImageMode {
+	if d.ImageUser { // an option of E2B's mode
+		return cmp.Or(d.ImageMode, ImageModeE2B)
+	}
+	return cmp.Or(d.ImageMode, d.ImageNameMode, ImageModeDocker)
 }
 
 // ParseCreateWait parses how long a create waits. A bare number is seconds. It returns 0 for "", "0" and "off". Errors: ErrInvalid.

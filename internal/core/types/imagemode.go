@@ -15,6 +15,13 @@ const (
 // ImageModeVariable is the variable that a template in ImageModeDocker has. In an ENV step, it selects the build's mode.
 const ImageModeVariable = "CLOISTER_IMAGE_MODE"
 
+// PathsVariable is the variable of a sandbox that, if it is PathsInWorkDir, starts relative file paths in its working directory, as
+// ImageModeDocker does.
+const (
+	PathsVariable  = "CLOISTER_PATHS"
+	PathsInWorkDir = "workdir"
+)
+
 // ParseImageMode rejects the empty text. Errors: ErrInvalid.
 func ParseImageMode(text string) (ImageMode, error) {
 	if m := ImageMode(text); m == ImageModeE2B || m == ImageModeDocker {

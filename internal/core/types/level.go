@@ -53,6 +53,8 @@ const (
 	FeatureDockerMode
 	FeatureResize
 	FeatureSystemd
+
+	FeatureDockerService
 )
 
 // features has the level that introduced each feature, and a clause that describes an older version.
@@ -89,6 +91,8 @@ var features = [...]struct {
 
 	FeatureDockerMode: {6, "cannot build in the image mode docker"},
 	FeatureSystemd:    {6, "cannot run systemd"},
+
+	FeatureDockerService: {7, "cannot start Docker without the image's other services"},
 }
 
 // Level returns the level that introduced the feature.

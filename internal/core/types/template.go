@@ -192,6 +192,8 @@ type Build struct {
 	Parts map[string]int64 `json:"parts,omitempty"`
 	// Origin is set if the image can be pulled again.
 	Origin *Origin `json:"origin,omitempty"`
+	// DefaultMode was the template's default image mode when the build started. It is empty in builds before 0.7.
+	DefaultMode ImageMode `json:"default_mode,omitempty"`
 	// RetryAt is set if a registry's rate limit has failed the build.
 	RetryAt time.Time `json:"retry_at,omitzero"`
 	// Checkpoint is empty if the build has only a root file system.

@@ -108,7 +108,7 @@ type Config struct {
 	RegistryPassword string        `name:"registry-password" secret:"true" help:"password or token for the registry of base-sources"`
 
 	SandboxCPU          float64       `name:"sandbox-cpu" common:"yes" group:"Sandboxes" help:"default number of CPUs per sandbox, if the template sets none"`
-	SandboxMemory       Size          `name:"sandbox-memory" common:"yes" help:"default memory per sandbox, if the template sets none"`
+	SandboxMemory       Size          `name:"sandbox-memory" common:"yes" help:"default memory per sandbox, if the template sets none; unless it is changed, the builds of E2B's SDKs get 1GiB"`
 	SandboxDisk         Size          `name:"sandbox-disk" common:"yes" help:"default disk size per sandbox, if the template sets none"`
 	MaxTimeout          time.Duration `name:"max-timeout" common:"yes" help:"maximum sandbox timeout that one request may set"`
 	PoolMin             int           `name:"pool-min" help:"minimum number of warm sandboxes for each template in use"`
@@ -234,7 +234,7 @@ func Default() *Config {
 		S3Addressing:   "auto",
 		BackupInterval: 24 * time.Hour, BackupsKept: 7,
 		DefaultTemplate: "base", BaseTools: true, BaseSources: []string{"e2bdev/base:latest", "debian:trixie"}, RegistryTimeout: types.DefaultRegistryTimeout,
-		SandboxCPU: 2, SandboxMemory: 512 << 20, SandboxDisk: 10 << 30, MaxTimeout: 24 * time.Hour, IdleCPU: 10,
+		SandboxCPU: 2, SandboxMemory: types.DefaultMemoryBytes, SandboxDisk: 10 << 30, MaxTimeout: 24 * time.Hour, IdleCPU: 10,
 		PoolMin: 4, PoolMax: 32, PrestartedSentries: 12, ResidentGuests: 8, MaxSandboxes: 2000, ReservedMemory: 1 << 30, ReservedDisk: 2 << 30,
 		OvercommitCPU: 200, OvercommitMemory: 4, OvercommitDisk: 40,
 		SchedulerStrategy: string(policy.Strategy), SchedulerSample: policy.Sample, SchedulerPrioritySelect: policy.PrioritySelectNum, SchedulerLeastSelect: string(policy.LeastSelectName),

@@ -11,9 +11,10 @@ const StartOnBootVariable = "CLOISTER_START_ON_BOOT"
 const InitVariable = "CLOISTER_INIT"
 
 // The values of ServicesVariable. ServicesAuto starts services unless the template has a start command. ServicesSystemd leaves them to
-// systemd as PID 1.
+// systemd as PID 1. ServicesDocker is ServicesAuto for Docker alone.
 const (
 	ServicesAuto    = "auto"
+	ServicesDocker  = "docker"
 	ServicesOn      = "on"
 	ServicesOff     = "off"
 	ServicesSystemd = "systemd"
@@ -21,8 +22,11 @@ const (
 
 // HasServices reports whether the finished template with these variables runs its services.
 func HasServices(env map[string]string) bool {
-	return env[ServicesVariable] == ServicesAuto || env[ServicesVariable] == ServicesOn || UsesSystemd(env)
+	return env[ServicesVariable] == ServicesAuto || env[ServicesVariable] == ServicesOn || UsesSystemd(env) || StartsOnlyDocker(env)
 }
+
+// StartsOnlyDocker reports whether a template with these variables starts Docker and no other service.
+func StartsOnlyDocker(env map[string]string) bool { return env[ServicesVariable] == ServicesDocker }
 
 // UsesSystemd reports whether a template with these variables selects systemd. Only gVisor runs it.
 func UsesSystemd(env map[string]string) bool { return env[ServicesVariable] == ServicesSystemd }

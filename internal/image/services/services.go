@@ -43,8 +43,16 @@ func For(t *tree.Tree, engine types.Engine, env map[string]string) []Service {
 		if all[i].Name == "docker" && all[i].Command != "" && engine == types.EngineContainer {
 			all[i].Command = "/usr/local/bin/cloister-guest no-docker &"
 		}
+		if all[i].Name != "docker" && all[i].Command != "" && recipe.StartsOnlyDocker(env) {
+			all[i].Command, all[i].Skipped = "", "the template starts only Docker; set "+recipe.ServicesVariable+"=on to start all services"
+		}
 	}
 	return all
+}
+
+// HasDocker reports whether an image has Docker's daemon.
+func HasDocker(t *tree.Tree) bool {
+	return t.Lookup("/usr/bin/dockerd") != nil || t.Lookup("/usr/sbin/dockerd") != nil
 }
 
 // Service is an enabled service.
@@ -82,7 +90,7 @@ func Find(t *tree.Tree) []Service {
 			enabled[strings.TrimSuffix(path.Base(p), ".service")] = true
 		}
 	}
-	if t.Lookup("/usr/bin/dockerd") != nil || t.Lookup("/usr/sbin/dockerd") != nil { // RPM packages do not enable it
+	if HasDocker(t) { // RPM packages do not enable it
 		enabled["docker"] = true
 		delete(enabled, "containerd") // Docker starts its own
 	}

@@ -22,39 +22,64 @@ const serviceTimeout = 2 * time.Minute
 // findServices selects the services of the final image to start, and logs the others.
 func (r *run) findServices(ctx context.Context, digest string) error {
 	mode, disabled := r.guest.Env[recipe.ServicesVariable], ""
+	if mode == "" && r.spec.tools && r.asDocker() {
+		if installed, err := r.installedDocker(ctx, digest); err != nil {
+			return err
+		} else if installed {
+			mode = recipe.ServicesDocker
+		}
+	}
 	switch {
-	case mode == "" && (!r.spec.tools || r.asDocker()): // such a build uses the image as it is
+	case mode == "" && !r.spec.tools: // such a build uses the image as it is
 		return nil
+	case mode == "" && r.asDocker():
+		disabled = "the image mode is docker; set " + recipe.ServicesVariable + "=on to start services"
 	case mode == recipe.ServicesOn, mode == recipe.ServicesSystemd:
 	case mode == recipe.ServicesOff:
 		disabled = recipe.ServicesVariable + " is off"
-	case mode != "" && mode != recipe.ServicesAuto:
-		return errdefs.Invalidf("%s=%.40q: expected auto, on, off or systemd", recipe.ServicesVariable, mode)
+	case mode != "" && mode != recipe.ServicesAuto && mode != recipe.ServicesDocker:
+		return errdefs.Invalidf("%s=%.40q: expected auto, on, off, docker or systemd", recipe.ServicesVariable, mode)
 	case r.spec.start != "":
 		disabled = "the template has a start command; set " + recipe.ServicesVariable + "=on to start services before it"
 	}
 	return r.images.Inspect(ctx, digest, func(t *tree.Tree) error {
-		for _, s := range services.For(t, r.spec.engine, r.guest.Env) {
+		for _, s := range services.For(t, r.spec.engine, map[string]string{recipe.ServicesVariable: mode}) {
 			if why := cmp.Or(s.Skipped, disabled); why != "" {
 				r.bd.info(stepFinalize, wire.Clip(strings.ToValidUTF8(fmt.Sprintf("service %s was not started: %s", s.Name, why), "?"), 500))
 			} else {
 				r.services = append(r.services, s)
 			}
 		}
-		if mode == "" || mode == recipe.ServicesAuto {
-			r.recordServices()
+		if mode == "" || mode == recipe.ServicesAuto || mode == recipe.ServicesDocker {
+			r.recordServices(cmp.Or(mode, recipe.ServicesAuto))
 		}
 		return nil
 	})
 }
 
-// recordServices stores the outcome of the automatic mode in the template's variables. Boots and bundle imports follow it.
-func (r *run) recordServices() {
+// installedDocker reports whether an image has a Docker that the build's base lacks.
+func (r *run) installedDocker(ctx context.Context, digest string) (installed bool, err error) {
+	err = r.images.Inspect(ctx, digest, func(t *tree.Tree) error {
+		installed = services.HasDocker(t)
+		return nil
+	})
+	if !installed {
+		return false, err
+	}
+	err = r.images.Inspect(ctx, r.base.Digest, func(t *tree.Tree) error {
+		installed = !services.HasDocker(t)
+		return nil
+	})
+	return installed, err
+}
+
+// recordServices stores the outcome of an automatic mode in the template's variables. Boots and bundle imports follow it.
+func (r *run) recordServices(mode string) {
 	env := map[string]string{}
 	maps.Copy(env, r.guest.Env)
 	delete(env, recipe.ServicesVariable)
 	if len(r.services) > 0 {
-		env[recipe.ServicesVariable] = recipe.ServicesAuto
+		env[recipe.ServicesVariable] = mode
 	}
 	r.guest.Env = env
 }

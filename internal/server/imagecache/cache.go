@@ -142,7 +142,7 @@ func (c *Cache) Resolve(ctx context.Context, ref string, by Caller) (types.Templ
 func (c *Cache) keyOf(ctx context.Context, ref string, mode types.ImageMode) (key, error) {
 	image, err := imagename.Parse(ref)
 	project := types.ScopeOf(ctx).Project()
-	return key{project, image, cmp.Or(mode, c.cluster.Defaults.Of(project).ImageMode, types.ImageModeE2B)}, err
+	return key{project, image, cmp.Or(mode, c.cluster.Defaults.Of(project).ModeOfImageNames())}, err
 }
 
 // find returns the template of an image, or the zero value.

@@ -47,3 +47,25 @@ func TestDockerModeNeedsACurrentNode(t *testing.T) {
 		}
 	})
 }
+
+func TestUpgradeRetainsTheModeOfCachedNames(t *testing.T) {
+	const docker, e2b = types.ImageModeDocker, types.ImageModeE2B
+	for cached, want := range map[types.ImageMode]types.ImageMode{"": docker, docker: docker, e2b: e2b} {
+		inLab(t, nil, func(l lab) {
+			if cached != "" {
+				l.setMode(cached)
+				l.pull(python, "a")
+			}
+			l.want(l.Cluster.Cluster.Defaults.Set(l.t.Context(), "", types.SandboxDefaults{CreateWait: "1s"}), nil) // as 0.6 stores them
+			l.Restart(l.t, nil)
+			if got := l.Cluster.Cluster.Defaults.Of(""); got != (types.SandboxDefaults{CreateWait: "1s", ImageNameMode: want}) || got.ModeOfImageNames() != want {
+				l.t.Errorf("with an image in the mode %q, the project has %+v", cached, got)
+			}
+			l.setMode("auto")
+			l.Restart(l.t, nil)
+			if got := l.Cluster.Cluster.Defaults.Of("").ModeOfImageNames(); got != docker {
+				l.t.Errorf("after auto and a restart, image names have the mode %s", got)
+			}
+		})
+	}
+}

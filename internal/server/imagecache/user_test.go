@@ -12,6 +12,7 @@ import (
 // TestImageUserAfterAnUpgrade enables a project's option for an image that an earlier release has cached.
 func TestImageUserAfterAnUpgrade(t *testing.T) {
 	inLab(t, nil, func(l lab) {
+		l.setMode(types.ImageModeE2B)
 		l.pull(python, "a")
 		l.want(l.Cluster.Cluster.Defaults.Set(l.t.Context(), "", types.SandboxDefaults{ImageUser: true}), nil)
 		_, err := l.create(l.t.Context(), python)

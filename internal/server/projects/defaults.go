@@ -12,6 +12,9 @@ import (
 	"github.com/cloister-dev/cloister/internal/server/templates"
 )
 
+// imageModeAuto is the value of DefaultsChange.ImageMode that restores the modes of a new project.
+const imageModeAuto = "auto"
+
 // DefaultsChange lists the defaults of a project to update. A nil field is left unchanged, and an empty one is removed.
 type DefaultsChange struct {
 	CheckpointEvery *string
@@ -40,9 +43,14 @@ func (ps *Manager) CheckDefaults(h DefaultsChange) error {
 			return err
 		}
 	}
+	if h.ImageMode != nil && *h.ImageMode != imageModeAuto {
+		if _, err := types.ParseImageMode(*h.ImageMode); err != nil {
+			return fmt.Errorf("%w, or %s for the default", err, imageModeAuto)
+		}
+	}
 	return cmp.Or(
 		parses(h.Engine, types.ParseEngine), parses(h.CheckpointEvery, types.ParseCheckpointInterval), parses(h.CreateWait, types.ParseCreateWait),
-		parses(h.ImageMode, types.ParseImageMode), parses(h.RetainPaused, types.ParseRetention), parses(h.RetainSnapshots, types.ParseRetention), parses(h.RetainTemplates, types.ParseRetention),
+		parses(h.RetainPaused, types.ParseRetention), parses(h.RetainSnapshots, types.ParseRetention), parses(h.RetainTemplates, types.ParseRetention),
 	)
 }
 
@@ -63,6 +71,9 @@ func (h DefaultsChange) apply(d types.SandboxDefaults, now time.Time) types.Sand
 	assign(&d.ImageUser, h.ImageUser)
 	assign(&d.CommandText, h.CommandText)
 	assign(&d.ImageMode, (*types.ImageMode)(h.ImageMode))
+	if d.ImageMode == imageModeAuto {
+		d.ImageMode, d.ImageNameMode = "", types.ImageModeDocker
+	}
 	if h.Services != nil {
 		list, _ := types.ParseServices(strings.Join(*h.Services, ",")) // CheckDefaults has accepted it
 		d.Services = types.FormatServices(list)
@@ -101,7 +112,7 @@ func (ps *Manager) loadDefaults(ctx context.Context) error {
 
 // initialDefaults are those of a new project. They are stored, so that they do not change the projects of earlier versions.
 func initialDefaults() types.SandboxDefaults {
-	return types.SandboxDefaults{BuildEnv: types.BuildEnvNonSecret}
+	return types.SandboxDefaults{BuildEnv: types.BuildEnvNonSecret, ImageNameMode: types.ImageModeDocker}
 }
 
 // SetDefaults changes the defaults of a project's new sandboxes. Errors: ErrInvalid, ErrNotFound, and ErrUnavailable if

@@ -26,7 +26,10 @@ func (ps *Manager) Load(ctx context.Context) error {
 	for p, q := range all {
 		ps.cluster.Quotas.Set(p, q)
 	}
-	if err := ps.loadDefaults(ctx); err != nil || ps.usage == nil {
+	if err := ps.loadDefaults(ctx); err != nil {
+		return err
+	}
+	if err := ps.migrateImageNames(ctx); err != nil || ps.usage == nil {
 		return err
 	}
 	runs, err := ps.usage.CountedRuns(ctx)

@@ -5,8 +5,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"time"
 
+	"github.com/cloister-dev/cloister/internal/core/adapters"
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/image/imagename"
@@ -153,6 +155,7 @@ func (c *Manager) prepare(ctx context.Context, req *CreateRequest) (createSpec, 
 		return createSpec{}, err
 	}
 	resolved.Metadata = withInterval(req.Metadata, cmp.Or(template.CheckpointEvery, c.cluster.Defaults.Of(types.ScopeOf(ctx).Project()).CheckpointEvery, c.optionalInterval(req.CheckpointEvery)))
+	resolved.Env = withPaths(req, &build.Guest)
 	resolved.Egress = inject.Apply(resolved.Egress, req.AllowInternet)
 	msg, err := c.createMessage(types.ScopeOf(ctx).Project(), template, build, resolved)
 	if err != nil {
@@ -175,6 +178,16 @@ func (c *Manager) prepare(ctx context.Context, req *CreateRequest) (createSpec, 
 	place := createQuota(msg)
 	place.Reserve = req.Reserve
 	return createSpec{quota: place, request: ask, msg: msg, template: template.ID, build: build.ID, imageBytes: build.ImageBytes, volumes: *vols, injection: inject}, nil
+}
+
+// withPaths returns the variables of a request, with the one for relative paths if its client needs that.
+func withPaths(req *CreateRequest, g *types.GuestSettings) map[string]string {
+	if !adapters.NeedsPathsInWorkDir(req.Metadata) || g.WorkDir == "" || g.ImageMode() == types.ImageModeDocker {
+		return req.Env
+	}
+	env := map[string]string{types.PathsVariable: types.PathsInWorkDir}
+	maps.Copy(env, req.Env)
+	return env
 }
 
 func (c *Manager) resolveTemplate(ctx context.Context, req *CreateRequest) (types.Template, types.Build, error) {
@@ -236,6 +249,9 @@ func withFeatures(needs *types.Compatibility, msg *agentv1.CreateRequest) *types
 	}
 	if recipe.UsesSystemd(msg.GetGuest().GetEnv()) {
 		needs = needs.Needing(types.FeatureSystemd)
+	}
+	if recipe.StartsOnlyDocker(msg.GetGuest().GetEnv()) {
+		needs = needs.Needing(types.FeatureDockerService)
 	}
 	return needs
 }

@@ -98,12 +98,16 @@ func parseAmount(resource, text string) int64 {
 
 // resolveImage returns the build for an image name, with the settings that this request's sandbox gets.
 func (c *Manager) resolveImage(ctx context.Context, req *CreateRequest) (types.Template, types.Build, error) {
-	asImage, _ := wantsImageUser(req.Metadata, c.cluster.Defaults.Of(types.ScopeOf(ctx).Project()).ImageUser) // applyMetadata has validated it
+	project, by := c.cluster.Defaults.Of(types.ScopeOf(ctx).Project()), req.Puller
+	asImage, _ := wantsImageUser(req.Metadata, project.ImageUser) // applyMetadata has validated it
+	if req.Metadata[keyImageUser] != "" {                         // an option of E2B's mode
+		by.Mode = cmp.Or(by.Mode, project.ImageMode, types.ImageModeE2B)
+	}
 	resolve := c.images.Resolve
 	if asImage {
 		resolve = c.images.ResolveWithUser
 	}
-	t, b, err := resolve(ctx, req.Template, req.Puller)
+	t, b, err := resolve(ctx, req.Template, by)
 	if err != nil || b.Guest.ImageMode() == types.ImageModeDocker {
 		return t, b, err
 	}

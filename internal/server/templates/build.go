@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/cloister-dev/cloister/internal/core/adapters"
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/image/recipe"
@@ -131,8 +132,8 @@ func (c *Manager) inheritedSize(ctx context.Context, spec *BuildSpec) (none type
 	return base.Resources
 }
 
-// AnnounceBuild records a waiting build for StartBuild, and creates the template if necessary. It uses only the spec's name, tags and
-// resources.
+// AnnounceBuild records a waiting build for StartBuild, and creates the template if necessary. It uses only the spec's name, tags,
+// resources and SDK.
 // Errors: ErrInvalid, ErrConflict if the name belongs to a snapshot.
 func (c *Manager) AnnounceBuild(ctx context.Context, spec BuildSpec) (types.Template, types.Build, error) {
 	if err := c.mayChange(ctx, spec.Name); err != nil {
@@ -150,7 +151,7 @@ func (c *Manager) AnnounceBuild(ctx context.Context, spec BuildSpec) (types.Temp
 		MaxResources: spec.MaxResources,
 	}
 	for {
-		t, err := c.announce(ctx, name, b)
+		t, err := c.announce(ctx, name, b, c.defaultSize(spec.SDK))
 		if err == nil {
 			b, _ = t.Build(b.ID)
 			return t, b, nil
@@ -159,6 +160,16 @@ func (c *Manager) AnnounceBuild(ctx context.Context, spec BuildSpec) (types.Temp
 			return types.Template{}, types.Build{}, err
 		}
 	}
+}
+
+// defaultSize returns the size of a build that has none. E2B gives its builds 1 GiB, so the SDKs' get that unless the operator has changed
+// the default.
+func (c *Manager) defaultSize(sdk bool) types.Resources {
+	size := c.cluster.Limits.DefaultResources
+	if sdk && size.MemoryBytes == types.DefaultMemoryBytes {
+		size.MemoryBytes = 1 << 30
+	}
+	return size
 }
 
 // checkSize rejects a size that is too large for every node. It accepts the default size, so that the default template is built even on a
@@ -177,15 +188,15 @@ func (c *Manager) checkSize(asked types.Resources) error {
 // errRace means that another request created or deleted the template between the lookup and the write.
 var errRace = errors.New("concurrent change of the template")
 
-func (c *Manager) announce(ctx context.Context, name Name, b types.Build) (types.Template, error) {
+func (c *Manager) announce(ctx context.Context, name Name, b types.Build, byDefault types.Resources) (types.Template, error) {
 	old, err := c.findOwn(ctx, name.Key())
 	if err == nil {
-		return c.announceIn(ctx, old, name, b)
+		return c.announceIn(ctx, old, name, b, byDefault)
 	}
 	if !errors.Is(err, errdefs.ErrNotFound) {
 		return types.Template{}, fmt.Errorf("find template %q: %w", name, err)
 	}
-	b.Resources = cluster.OrElse(b.Resources, c.cluster.Limits.DefaultResources)
+	b.Resources = cluster.OrElse(b.Resources, byDefault)
 	t := types.Template{
 		ID: types.NewTemplateID(), Kind: types.TemplateBuilt, Project: types.ScopeOf(ctx).Project(), Names: []string{name.Key()}, Builds: []types.Build{b},
 		CreatedAt: b.CreatedAt, UpdatedAt: b.CreatedAt,
@@ -199,15 +210,15 @@ func (c *Manager) announce(ctx context.Context, name Name, b types.Build) (types
 	return t, nil
 }
 
-func (c *Manager) announceIn(ctx context.Context, t types.Template, name Name, b types.Build) (types.Template, error) {
+func (c *Manager) announceIn(ctx context.Context, t types.Template, name Name, b types.Build, byDefault types.Resources) (types.Template, error) {
 	if t.Kind == types.TemplateSnapshot {
 		return types.Template{}, errdefs.Conflictf("template name %q belongs to a snapshot: choose another name, or delete that snapshot", name)
 	}
 	t, err := c.changeTemplate(ctx, t.ID, func(t *types.Template) error {
-		if newest, ok := t.Newest(); ok {
+		if newest, ok := t.Newest(); ok && adapters.TemplateOf(t.Names...).InheritsSize() {
 			b.Resources = cluster.OrElse(b.Resources, newest.Resources)
 		}
-		b.Resources = cluster.OrElse(b.Resources, c.cluster.Limits.DefaultResources)
+		b.Resources = cluster.OrElse(b.Resources, byDefault)
 		t.Builds = slices.Insert(t.Builds, 0, b)
 		t.UpdatedAt = b.CreatedAt
 		return nil
@@ -267,7 +278,7 @@ func (c *Manager) StartBuild(ctx context.Context, ref, id string, r Recipe) (typ
 }
 
 func (c *Manager) setSize(t *task, size types.Resources) {
-	t.message.Resources, t.message.DefaultResources = wire.ResourcesToWire(size), size == c.cluster.Limits.DefaultResources
+	t.message.Resources, t.message.DefaultResources = wire.ResourcesToWire(size), size == c.defaultSize(t.message.GetSdk())
 }
 
 // checkWaiting returns ErrNotFound, ErrInvalid or ErrConflict unless a build can be started.
@@ -330,6 +341,9 @@ func (c *Manager) beginBuild(t *types.Template, next *task) (queued bool, err er
 
 // plan returns the task for a build and pins the uploads that it needs.
 func (c *Manager) plan(ctx context.Context, t types.Template, id string, r Recipe) (task, error) {
+	if from, _, ok := c.dockerHostBase(ctx, &t); ok {
+		r = Recipe{FromTemplate: string(from), By: r.By, SDK: r.SDK}
+	}
 	err := c.fetchMissing(ctx, r.Steps)
 	if err != nil {
 		return task{}, fmt.Errorf("copy an upload from the previous leader: %w", err)
@@ -351,7 +365,7 @@ func (c *Manager) plan(ctx context.Context, t types.Template, id string, r Recip
 		}
 	}
 	next.message.Cache, next.message.Engine = string(t.Project), string(engine)
-	next.message.Sdk, next.message.BuildEnv = r.SDK, c.cluster.Defaults.Of(t.Project).BuildEnv
+	next.message.Sdk, next.message.BuildEnv = r.SDK, adapters.TemplateOf(t.Names...).BuildEnv(c.cluster.Defaults.Of(t.Project))
 	next.message.Egress = wire.EgressToWire(c.cluster.Ceilings.Of(t.Project).Narrow(t.Egress))
 	var base types.Build
 	if r.FromTemplate != "" {
@@ -367,7 +381,7 @@ func (c *Manager) plan(ctx context.Context, t types.Template, id string, r Recip
 	if err != nil {
 		return task{}, err
 	}
-	if mode == types.ImageModeDocker {
+	if next.defaultMode = c.defaultMode(&t); mode == types.ImageModeDocker {
 		next.message.ImageMode = string(mode)
 	}
 	if substitutable {
@@ -442,6 +456,7 @@ func (c *Manager) markStarted(ctx context.Context, id types.TemplateID, next *ta
 				return errdefs.Conflictf("build %s is %s; request a new build", b.ID, b.State)
 			}
 			b.State, b.Sources, b.Origin, b.OnlyFor = types.BuildBuilding, msg.GetSources(), next.origin, next.onlyFor
+			b.DefaultMode = next.defaultMode
 			b.StartCommand, b.ReadyCommand = msg.GetStartCommand(), msg.GetReadyCommand()
 			if msg.GetStartGuest() != nil {
 				g := wire.GuestFromWire(msg.GetStartGuest())

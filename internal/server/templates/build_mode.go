@@ -3,11 +3,12 @@ package templates
 import (
 	"cmp"
 
+	"github.com/cloister-dev/cloister/internal/core/adapters"
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
 )
 
-// modeOf returns the image mode of a build: that of its base template, of an ENV step, or of the project. Errors: ErrInvalid.
+// modeOf returns the image mode of a build: that of its base template, of an ENV step, or the default. Errors: ErrInvalid.
 func (c *Manager) modeOf(t *types.Template, r *Recipe, base *types.Build) (types.ImageMode, error) {
 	asked := r.Mode
 	for _, s := range r.Steps {
@@ -24,8 +25,13 @@ func (c *Manager) modeOf(t *types.Template, r *Recipe, base *types.Build) (types
 		}
 		return base.Guest.ImageMode(), nil
 	}
+	return cmp.Or(asked, c.defaultMode(t)), nil
+}
+
+// defaultMode returns the image mode of a template's builds that select none.
+func (c *Manager) defaultMode(t *types.Template) types.ImageMode {
 	if belongsToCluster(t) {
-		return asked, nil
+		return types.ImageModeE2B
 	}
-	return cmp.Or(asked, c.cluster.Defaults.Of(t.Project).ImageMode), nil
+	return adapters.TemplateOf(t.Names...).ImageMode(c.cluster.Defaults.Of(t.Project))
 }

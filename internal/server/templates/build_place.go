@@ -49,9 +49,15 @@ func (bd *builder) candidates(msg *agentv1.BuildRequest, evenIfFull bool) ([]sch
 	if recipe.UsesSystemd(msg.GetBaseGuest().GetEnv()) {
 		ask.MadeOn = ask.MadeOn.Needing(types.FeatureSystemd)
 	}
+	if recipe.StartsOnlyDocker(msg.GetBaseGuest().GetEnv()) {
+		ask.MadeOn = ask.MadeOn.Needing(types.FeatureDockerService)
+	}
 	for _, s := range msg.GetSteps() {
 		if s.GetType() == recipe.Env && slices.Contains(s.GetArgs(), recipe.ServicesVariable) && slices.Contains(s.GetArgs(), recipe.ServicesSystemd) {
 			ask.MadeOn = ask.MadeOn.Needing(types.FeatureSystemd)
+		}
+		if recipe.StartsOnlyDocker(recipe.Step{Type: s.GetType(), Args: s.GetArgs()}.Variables()) {
+			ask.MadeOn = ask.MadeOn.Needing(types.FeatureDockerService)
 		}
 		if recipe.IsExtended(s.GetType()) {
 			ask.MadeOn = ask.MadeOn.Needing(types.FeatureBuildStages)
@@ -75,8 +81,27 @@ func (bd *builder) candidates(msg *agentv1.BuildRequest, evenIfFull bool) ([]sch
 	if msg.GetShared() && len(bd.cluster.Nodes.RecordOf(fits[0].Node).Reach()) > 0 && bd.cluster.Nodes.HasTrusted() {
 		return nil, errdefs.Unavailablef("no node can build: only dedicated nodes are available, and the template is for all projects")
 	}
+	if mayInstallDocker(msg) {
+		fits = bd.preferFeature(fits, types.FeatureDockerService)
+	}
 	healthy := fits[0].Problem == ""
 	return slices.DeleteFunc(fits, func(v scheduler.Verdict) bool { return healthy && v.Problem != "" }), nil
+}
+
+// mayInstallDocker reports whether a step of a build in Docker's mode mentions Docker. Only the node finds out what the step does.
+func mayInstallDocker(msg *agentv1.BuildRequest) bool {
+	return msg.GetImageMode() != "" && slices.ContainsFunc(msg.GetSteps(), func(s *agentv1.BuildStep) bool {
+		return s.GetType() != recipe.Env && strings.Contains(strings.Join(s.GetArgs(), " "), "docker")
+	})
+}
+
+// preferFeature returns the nodes that have a feature, or all if none has it.
+func (bd *builder) preferFeature(fits []scheduler.Verdict, f types.Feature) []scheduler.Verdict {
+	current := slices.DeleteFunc(slices.Clone(fits), func(v scheduler.Verdict) bool { return !bd.cluster.Nodes.RecordOf(v.Node).Level.Has(f) })
+	if len(current) == 0 {
+		return fits
+	}
+	return current
 }
 
 // nodeFor chooses a node for a task that is too short to count as a build.

@@ -56,6 +56,8 @@ type task struct {
 	origin *types.Origin
 	// onlyFor is the OnlyFor of the base.
 	onlyFor types.Dedication
+	// defaultMode is the DefaultMode of the build.
+	defaultMode types.ImageMode
 	// recipe is nil if the build cannot be started again.
 	recipe *retainedRecipe
 	// finish, if set, receives the result of a build that has no record.

@@ -49,7 +49,7 @@ type ImageBuild struct {
 // BuildImage starts building the template of an image name. Errors: those of BuildTemplate.
 func (c *Manager) BuildImage(ctx context.Context, pull ImageBuild) (types.Template, types.Build, error) {
 	b := types.Build{ID: NewBuildID(), State: types.BuildWaiting, Tags: pull.Tags, CreatedAt: time.Now().UTC()}
-	t, err := c.announce(ctx, Name{Alias: pull.Image.String(), Tag: types.DefaultTag}, b)
+	t, err := c.announce(ctx, Name{Alias: pull.Image.String(), Tag: types.DefaultTag}, b, c.defaultSize(false))
 	if err != nil {
 		return t, b, err
 	}

@@ -232,6 +232,9 @@ func (c *Manager) GetUsable(ctx context.Context, ref string) (types.Template, er
 	if err != nil {
 		return types.Template{}, errdefs.NotFoundf("%v", err)
 	}
+	if c.isOutdated(ctx, &t, &b) {
+		return types.Template{}, errdefs.NotFoundf("template %q is outdated: build it again", ref)
+	}
 	if nodes := c.cluster.Nodes; t.Kind == types.TemplateBuilt && !CanPull(&b) && nodes.NoneHas(func() bool { return nodes.Fetchable(b.ImageDigest) }) {
 		return types.Template{}, errdefs.NotFoundf("the image of template %q was not found on any ready node", ref)
 	}

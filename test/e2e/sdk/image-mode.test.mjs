@@ -1,6 +1,7 @@
 // Tests what the image modes add to an image.
 
 import assert from 'node:assert/strict'
+import { randomBytes } from 'node:crypto'
 import { writeFile } from 'node:fs/promises'
 import { test } from 'node:test'
 import { Sandbox, Template } from 'e2b'
@@ -9,6 +10,7 @@ import { cloister, inDirectory, removeTemplates, unique, using } from './support
 const images = `${process.env.E2E_REGISTRY}/task`
 const image = `${images}:server`
 const docker = { metadata: { 'cloister.dev/image-mode': 'docker' } }
+const e2b = { metadata: { 'cloister.dev/image-mode': 'e2b' } }
 const output = async (s, command, opts) => (await s.commands.run(command, opts)).stdout.trim()
 const describe = s =>
   output(
@@ -25,10 +27,10 @@ async function build(t, template, log = []) {
   return name
 }
 
-test('an image name is cached in both modes', async () => {
-  for (const opts of [docker, {}, docker])
+test('an image name is cached in both modes, and has Docker\'s by default', async () => {
+  for (const opts of [{}, e2b, docker])
     await using(Sandbox.create(`docker://${image}`, opts), async s => {
-      if (opts === docker) assert.equal(await describe(s), unchanged)
+      if (opts !== e2b) assert.equal(await describe(s), unchanged)
       else assert.match(await describe(s), /^user\n\/home\/user\n777 0\n644 1001\n/)
     })
   await assert.rejects(Sandbox.create('small', docker), /only to image names/)
@@ -58,6 +60,53 @@ test("in Docker's mode, builds leave the image unchanged", async t => {
   )
 })
 
+test("an adapter's task has its image, variables and size without any option", async t => {
+  for (const [prefix, bytes] of [
+    ['harbor', 16],
+    ['inspect', 6],
+    ['vf', 12],
+  ]) {
+    const name = `${prefix}-${randomBytes(bytes).toString('hex')}`
+    t.after(() => removeTemplates(name))
+    await Template.build(Template().fromDockerfile(`FROM ${image}\nENV DB_PASSWORD=example`), name)
+    await using(Sandbox.create(name), async s => {
+      assert.equal(await describe(s), unchanged)
+      assert.equal(await output(s, 'echo $DB_PASSWORD'), 'example')
+      assert.equal((await s.getInfo()).memoryMB, 1024)
+    })
+  }
+})
+
+test("Inspect's relative paths start where its commands do, also in E2B's mode", async t => {
+  const name = await build(t, Template().fromTemplate('small').setWorkdir('/tmp'))
+  for (const [metadata, want] of [
+    [{ created_by: 'inspect-ai' }, '/tmp/input'],
+    [{}, '/root/input'],
+  ])
+    await using(Sandbox.create(name, { metadata }), async s =>
+      assert.equal((await s.files.write('input', 'sample', { user: 'root' })).path, want),
+    )
+})
+
+test("in Docker's mode, only a Docker that a step installed starts, also after a boot", async t => {
+  const stubs = { dockerd: '>>/tmp/docker-starts echo started', docker: '[ -e /tmp/docker-starts ]', setsid: '"$@"' }
+  const install = Object.entries(stubs).map(([name, text]) => `printf '#!/bin/sh\\n%s' '${text}' >/usr/bin/${name}; chmod 755 /usr/bin/${name}`)
+  const from = () => Template().fromImage(image).setEnvs({ CLOISTER_IMAGE_MODE: 'docker' })
+  const log = []
+  const host = await build(t, from().runCmd(`mkdir -p /usr/bin; ${install.join('; ')}`, { user: 'root' }), log)
+  assert.match(log.join('\n'), /service docker was started/)
+  assert.match(log.join('\n'), /service web was not started: the template starts only Docker/)
+  await using(Sandbox.create(host), async s => {
+    assert.equal(await describe(s), unchanged)
+    assert.equal(await output(s, 'cat /tmp/docker-starts; rm /tmp/docker-starts', { user: 'root' }), 'started')
+    await s.pause({ keepMemory: false })
+    assert.equal(await describe(await Sandbox.connect(s.sandboxId)), unchanged)
+    assert.equal(await s.files.read('/tmp/docker-starts'), 'started\n')
+  })
+  await build(t, from(), log)
+  assert.match(log.join('\n'), /service web was not started: the image mode is docker/)
+})
+
 test("in Docker's mode, a Dockerfile's own account user applies, and a UID needs no account", async t => {
   const steps =
     'ENV CLOISTER_IMAGE_MODE=docker\nRUN echo user:x:7:7::/:/bin/sh >>/etc/passwd; mkdir -p /home/user\nUSER user\nWORKDIR /home/user'
@@ -79,7 +128,7 @@ test("in E2B's mode, a sandbox gets new keys and its own machine ID", async t =>
   const ids = new Set()
   const built = await build(t, Template().fromImage(image), log)
   for (const name of [`docker://${image}`, built, built])
-    await using(Sandbox.create(name), async s => {
+    await using(Sandbox.create(name, name === built ? {} : e2b), async s => {
       assert.match(await output(s, 'cat /etc/ssh/ssh_host_rsa_key'), /new$/)
       ids.add(await output(s, 'cat /etc/machine-id'))
     })

@@ -56,7 +56,8 @@ test('credentials are build-only', async t => {
 test('HOME belongs to the user who runs', async t => {
   const recipes = [Template().fromImage(image).runCmd('touch ~/built'), Template().fromImage(image).setEnvs({ HOME: '/root' })]
   for (const template of [`docker://${image}`, ...(await Promise.all(recipes.map(recipe => build(t, recipe))))]) {
-    await using(Sandbox.create(template), async s => {
+    const metadata = template.startsWith('docker://') ? { 'cloister.dev/image-mode': 'e2b' } : {}
+    await using(Sandbox.create(template, { metadata }), async s => {
       for (const [user, home] of Object.entries({ user: '/home/user', root: '/root', ada: '/home/ada' }))
         assert.equal(await output(s, 'echo $USER $HOME', { user }), `${user} ${home}`)
       await s.commands.run('touch ~/notes')

@@ -4737,10 +4737,15 @@ export interface components {
              */
             engine?: "gvisor" | "qemu" | "container";
             /**
-             * @description With docker, builds and pulls leave an image unchanged, and apply its USER and WORKDIR. With e2b, the default, they prepare it as E2B does.
+             * @description With docker, builds and pulls leave an image unchanged, and apply its USER and WORKDIR. With e2b, they prepare it as E2B does. Absent for the default.
              * @enum {string}
              */
             image_mode?: "docker" | "e2b";
+            /**
+             * @description The image mode of creates from image names that select none.
+             * @enum {string}
+             */
+            image_name_mode?: "docker" | "e2b";
             /** @description Sandboxes that are created from an image name use the image's USER and WORKDIR. */
             image_user?: boolean;
             images: number;
@@ -5759,10 +5764,10 @@ export interface components {
              */
             engine?: "gvisor" | "qemu" | "container" | "";
             /**
-             * @description With docker, builds and pulls leave an image unchanged, and apply its USER and WORKDIR. With e2b, the default, they prepare it as E2B does.
+             * @description With docker, builds and pulls leave an image unchanged, and apply its USER and WORKDIR. With e2b, they prepare it as E2B does. With auto, the default, image names and the tasks of evaluation frameworks get docker, and other builds e2b.
              * @enum {string}
              */
-            image_mode?: "docker" | "e2b";
+            image_mode?: "auto" | "docker" | "e2b";
             /** @description Sandboxes that are created from an image name use the image's USER and WORKDIR. */
             image_user?: boolean;
             quota: components["schemas"]["SetQuota"];

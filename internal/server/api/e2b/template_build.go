@@ -63,7 +63,7 @@ func (h *templateHandler) requestBuild(w http.ResponseWriter, r *http.Request) e
 	if !size.Fits(cluster.OrElse(limit, size)) {
 		return errdefs.Invalidf("maxCpuCount and maxMemoryMB must be at least cpuCount and memoryMB")
 	}
-	t, b, err := h.templates.AnnounceBuild(r.Context(), templates.BuildSpec{Name: name, Tags: body.Tags, Resources: size, MaxResources: limit})
+	t, b, err := h.templates.AnnounceBuild(r.Context(), templates.BuildSpec{Name: name, Tags: body.Tags, Resources: size, MaxResources: limit, SDK: true})
 	if err != nil {
 		return err
 	}

@@ -24,7 +24,7 @@ func (h *templateHandler) listTags(w http.ResponseWriter, r *http.Request) error
 		return err
 	}
 	out := make([]tagWire, 0, len(t.Tags))
-	for name, tag := range templates.LatestTags(t) {
+	for name, tag := range h.templates.CurrentTags(r.Context(), t) {
 		out = append(out, tagWire{Tag: name, BuildID: tag.BuildID, CreatedAt: stamp(tag.At)})
 	}
 	slices.SortFunc(out, func(a, b tagWire) int { // newest first

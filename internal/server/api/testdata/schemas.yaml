@@ -732,7 +732,10 @@ Project:
   image_user: Sandboxes that are created from an image name use the image's USER and WORKDIR.
   command_text: The records of new sandboxes store the text of commands.
   image_mode:
-    description: With docker, builds and pulls leave an image unchanged, and apply its USER and WORKDIR. With e2b, the default, they prepare it as E2B does.
+    description: With docker, builds and pulls leave an image unchanged, and apply its USER and WORKDIR. With e2b, they prepare it as E2B does. Absent for the default.
+    enum: [docker, e2b]
+  image_name_mode:
+    description: The image mode of creates from image names that select none.
     enum: [docker, e2b]
   retain_paused: How long a sandbox stays paused before it is deleted, such as 12h or 30d. Absent for no limit.
   retain_snapshots: How long a snapshot stays unused before it is deleted. Absent for no limit.
@@ -1181,8 +1184,8 @@ UpdateProject:
   image_user: Sandboxes that are created from an image name use the image's USER and WORKDIR.
   command_text: The records of new sandboxes store the text of commands.
   image_mode:
-    description: With docker, builds and pulls leave an image unchanged, and apply its USER and WORKDIR. With e2b, the default, they prepare it as E2B does.
-    enum: [docker, e2b]
+    description: With docker, builds and pulls leave an image unchanged, and apply its USER and WORKDIR. With e2b, they prepare it as E2B does. With auto, the default, image names and the tasks of evaluation frameworks get docker, and other builds e2b.
+    enum: [auto, docker, e2b]
   retain_paused: How long a sandbox stays paused before it is deleted, such as 12h or 30d. Empty or off for no limit.
   retain_snapshots: How long a snapshot stays unused before it is deleted. Empty or off for no limit.
   retain_templates: How long a template stays unused before it is deleted. Empty or off for no limit.
