@@ -1,3 +1,3 @@
-FROM e2bdev/base
-# The E2B adapter writes a sample's files to root's home, so commands have to start there.
-WORKDIR /root
+FROM debian:13
+RUN apt-get update && apt-get install -y --no-install-recommends git
+WORKDIR /app

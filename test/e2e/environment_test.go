@@ -44,11 +44,17 @@ func serveSlimDebian(t *testing.T, d *harness.Daemon) string {
 // slimImage returns an image of slimDebian, with the given files of the host.
 func slimImage(t *testing.T, d *harness.Daemon, hostFiles ...string) v1.Image {
 	t.Helper()
+	return slimImageAfter(t, d, "", hostFiles...)
+}
+
+// slimImageAfter is slimImage with the changes of a script.
+func slimImageAfter(t *testing.T, d *harness.Daemon, script string, hostFiles ...string) v1.Image {
+	t.Helper()
 	id, archive := mustCLI(t, d, "sandbox", "create", "--timeout", "30m"), filepath.Join(t.TempDir(), "slim.tar")
 	for _, file := range hostFiles {
 		mustCLI(t, d, "sandbox", "cp", "--user", "root", file, id+":"+file)
 	}
-	mustCLI(t, d, "sandbox", "exec", "--user", "root", id, slimDebian)
+	mustCLI(t, d, "sandbox", "exec", "--user", "root", id, "--", "bash", "-c", script+"\n"+slimDebian)
 	mustCLI(t, d, "sandbox", "cp", id+":/tmp/slim.tar", archive)
 	mustCLI(t, d, "sandbox", "kill", id)
 	files, err := tarball.LayerFromFile(archive, tarball.WithCompressionLevel(gzip.NoCompression))

@@ -18,19 +18,29 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/mutate"
 
 	"github.com/cloister-dev/cloister/client"
+	"github.com/cloister-dev/cloister/internal/core/adapters"
 	"github.com/cloister-dev/cloister/test/harness"
 	"github.com/cloister-dev/cloister/test/registry"
 )
 
-// frameworkShell activates a virtual environment, whose directory in test/python is $TESTS. Its packages are installed already, so pip
-// only checks that a page names the same ones.
-const frameworkShell = `PATH=%q:$PATH TESTS=%q
-pip() { for package in "${@:2}"; do grep -qxF "$package" "$TESTS/requirements.in"; done; }
+// lockedShell activates the virtual environment of test/python/NAME. Its packages are installed already, so pip only checks that a page
+// names the same ones.
+func lockedShell(t *testing.T, name string) string {
+	t.Helper()
+	return fmt.Sprintf(`PATH=%q:$PATH
+pip() { for package in "${@:2}"; do [[ $package = --* ]] || grep -qxF "$package" "$TESTS/requirements.in" || return; done; }
+`, filepath.Dir(harness.Python(t, name))) + commonShell(name)
+}
+
+// commonShell sets $TESTS to test/python/NAME, and prepares the examples and the SDK.
+func commonShell(name string) string {
+	return fmt.Sprintf(`TESTS=%q
 export PYTHONPATH=$TESTS PYTHONDONTWRITEBYTECODE=1 PYTEST_ADDOPTS='-p no:cacheprovider -q -rfEx'
 export HARBOR_TELEMETRY=0 LITELLM_LOCAL_MODEL_COST_MAP=True LANGSMITH_TRACING=false OPENAI_AGENTS_DISABLE_TRACING=1 HF_HUB_OFFLINE=1
-mkdir examples && cp -r "$TESTS"/../../../examples/{harbor,inspect} examples
+mkdir examples && cp -r "$TESTS"/../../../examples/{compose,harbor,inspect} examples
 eval "$(cloister env)"
-`
+`, filepath.Join(harness.Root(), "test", "python", name))
+}
 
 // framework is a Python framework with its own daemon.
 type framework struct {
@@ -42,8 +52,7 @@ type framework struct {
 
 func startFramework(t *testing.T, name string, flags ...string) *framework {
 	t.Helper()
-	f := &framework{t: t, hub: registry.New(t, "")}
-	f.shell = fmt.Sprintf(frameworkShell, filepath.Dir(harness.Python(t, name)), filepath.Join(harness.Root(), "test", "python", name))
+	f := &framework{t: t, hub: registry.New(t, ""), shell: lockedShell(t, name)}
 	f.d = harness.Start(t, append(flags, currentDebian, "--registry-mirrors", "docker.io=http://"+f.hub.Addr)...)
 	return f
 }
@@ -66,6 +75,20 @@ func (f *framework) run(scripts ...string) {
 	runSteps(f.t, f.d, []step{{page: frameworksGuide, script: f.shell + strings.Join(scripts, "\n") + "\n"}}, 20*time.Minute, nil)
 	if n, err := f.d.Client().CountSandboxes(f.t.Context(), client.ListSandboxesOptions{}); n != 0 || err != nil {
 		f.t.Errorf("%d sandboxes remain: %v", n, err)
+	}
+}
+
+// wantTemplates fails unless the server has recognized the purpose of each template that the adapter has built.
+func (f *framework) wantTemplates(want adapters.Template) {
+	f.t.Helper()
+	all, err := f.d.Client().ListTemplates(f.t.Context())
+	if err != nil || len(all) < 2 {
+		f.t.Fatalf("%d templates: %v", len(all), err)
+	}
+	for _, built := range all {
+		if built.Names[0] != "base" && adapters.TemplateOf(built.Names...) != want {
+			f.t.Errorf("the package adapters does not recognize the template %s", built.Names[0])
+		}
 	}
 }
 
@@ -124,33 +147,43 @@ func rewards(trials int, want float64) string {
 	return fmt.Sprintf(`python "$TESTS/check_rewards.py" %d %v && rm -r jobs`, trials, want)
 }
 
+// perfectAccuracy returns a script that checks Inspect's log in logs/, and then deletes it.
+func perfectAccuracy(samples int) string {
+	return fmt.Sprintf(`inspect log dump logs/*.eval | python -c 'import json, sys
+log = json.load(sys.stdin)
+assert "results" in log, log.get("error")
+assert (log["results"]["completed_samples"], log["results"]["scores"][0]["metrics"]["accuracy"]["value"]) == (%d, 1), log["results"]'
+rm -r logs`, samples)
+}
+
 func TestHarbor(t *testing.T) {
 	f := startFramework(t, "harbor")
 	f.serveStandIn("e2bdev/base:latest")
+	f.serveStandIn("library/debian:13")
 	f.run(
 		f.guide("Harbor"), f.records("Harbor", `[path.name for path in Path(sys.argv[1]).glob("*/")]`, "harbor.trial_name", ""), rewards(3, 1),
 		f.example("Harbor dataset"), "mv examples/jobs .", rewards(3, 1),
 		"harbor run --path examples/harbor --agent nop --env e2b", rewards(3, 0),
-		`harbor run --path "$TESTS/tasks" --agent oracle --env e2b`, rewards(1, 1),
+		`harbor run --path "$TESTS/tasks" --agent oracle --env e2b`, rewards(2, 1),
 	)
+	f.wantTemplates(adapters.Task)
 }
 
 // TestHarborWithMoreWorkersThanFit starts 12 trials on a node for two. Their builds need room too.
 func TestHarborWithMoreWorkersThanFit(t *testing.T) {
 	f := startFramework(t, "harbor", "--max-sandboxes", "2")
-	f.serveStandIn("e2bdev/base:latest")
+	f.serveStandIn("library/debian:13")
 	f.run(f.guide("Run more workers than fit"), "grep -r 'waiting for a slot' jobs", rewards(12, 1))
 }
 
 func TestInspect(t *testing.T) {
 	f := startFramework(t, "inspect")
 	f.serveStandIn("e2bdev/base:latest")
-	const perfect = `inspect log dump logs/*.eval | python -c 'import json, sys
-results = json.load(sys.stdin)["results"]
-assert (results["completed_samples"], results["scores"][0]["metrics"]["accuracy"]["value"]) == (3, 1), results'
-rm -r logs`
+	f.serveStandIn("library/debian:13")
+	perfect := perfectAccuracy(3)
 	const samples = `[f"inspect-shell_tasks-{id}" for id in read_eval_log(next(Path("logs").glob("*.eval"))).eval.dataset.sample_ids]`
 	f.run(f.guide("Inspect"), f.records("Inspect", samples, "name", "from inspect_ai.log import read_eval_log"), perfect, f.example("Inspect task"), "mv examples/logs .", perfect, `pytest "$TESTS"`)
+	f.wantTemplates(adapters.Task)
 }
 
 func TestLangChain(t *testing.T) {
@@ -180,6 +213,7 @@ func TestVerifiers(t *testing.T) {
 		fmt.Sprintf(`read -r HOST _ < <(hostname -I); export PORT=%s TASKSET=write-answer MODEL=scripted OPENAI_BASE_URL=%s OPENAI_API_KEY=key`, port, model.URL),
 		f.guide("verifiers"), `python "$TESTS/check_rewards.py" 2`,
 	)
+	f.wantTemplates(adapters.Task)
 }
 
 // writeAnswer implements the Chat Completions API. It makes one tool call, and then stops.

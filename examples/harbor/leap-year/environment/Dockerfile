@@ -1,3 +1,4 @@
-FROM e2bdev/base
+FROM debian:13
+RUN apt-get update && apt-get install -y --no-install-recommends python3
 WORKDIR /app
 COPY leap.py .
