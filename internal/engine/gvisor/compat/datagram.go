@@ -39,6 +39,12 @@ func Restored(k *kernel.Kernel) {
 	if s, ok := k.RootNetworkNamespace().Stack().(*netstack.Stack); ok {
 		repairReassembly(s.Stack)
 		dropSavedNetworks(s.Stack)
+		if finishNetworks == nil {
+			resumeConnections(s.Stack, nil)
+		} else {
+			finishNetworks()
+			finishNetworks = nil // it refers to all stacks
+		}
 	}
 }
 

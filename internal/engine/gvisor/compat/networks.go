@@ -3,9 +3,11 @@ package compat
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"net/netip"
 	"slices"
+	"sync"
 
 	"gvisor.dev/gvisor/pkg/abi/linux"
 	"gvisor.dev/gvisor/pkg/hostarch"
@@ -34,6 +36,10 @@ type networks struct {
 	plans  string            // JSON of []plan, one per namespace
 }
 
+// finishNetworks completes the restore of a guest's networks. It is nil unless the checkpoint had any. A field of networks would change the
+// format of checkpoints, even if it were not saved.
+var finishNetworks func() //nolint:gochecknoglobals // a sentry restores one guest
+
 // saveNetworks adds the guest's networks to all later checkpoints of the kernel.
 func saveNetworks(k *kernel.Kernel) { k.AddStateToCheckpoint(networksKey, &networks{kernel: k}) }
 
@@ -43,6 +49,7 @@ func savesNetworks(flags func(*kernel.Task, uintptr) uint64) func(kernel.Syscall
 		return func(t *kernel.Task, n uintptr, args arch.SyscallArguments) (uintptr, *kernel.SyscallControl, error) {
 			if flags(t, args[0].Value)&linux.CLONE_NEWNET != 0 {
 				saveNetworks(t.Kernel())
+				defer namespacesOf(t.Kernel()) // while the new one has a task
 			}
 			return call(t, n, args)
 		}
@@ -87,23 +94,18 @@ func (n *networks) StateLoad(_ context.Context, from state.Source) {
 	from.LoadWait(2, &n.stacks) //nolint:mnd // the index in StateFields
 	from.Load(3, &n.plans)      //nolint:mnd // as above
 	from.AfterLoad(func() {
+		restoreFirst(n.stacks[0], n) // sockets need their links
 		var all []plan
 		if json.Unmarshal([]byte(n.plans), &all) == nil && len(all) > 0 { // Restore reports a failure
-			rebindFirst(n.stacks[0], all[0].Address)
+			restoreFirst(n.stacks[0], rebinder{all[0].Address})
 		}
-		n.stacks[0].RegisterRestoredEndpoint(n)
 	})
 }
 
-// namespacesOf returns the root network namespace, followed by the others that contain a task.
-func namespacesOf(k *kernel.Kernel) []*inet.Namespace {
-	all := []*inet.Namespace{k.RootNetworkNamespace()}
-	for _, t := range k.TaskSet().Root.Tasks() {
-		if space := t.NetworkNamespace(); space != nil && !slices.Contains(all, space) {
-			all = append(all, space)
-		}
-	}
-	return all
+// restoreFirst has a stack run e before it restores any socket.
+func restoreFirst(s *stack.Stack, e stack.RestoredEndpoint) {
+	pending := private.StackRestored.Of(s)
+	*pending = slices.Insert(*pending, 0, e)
 }
 
 // record records all networks. It clears the forwarding tables of bridges, which cannot be saved.
@@ -134,34 +136,64 @@ func (n *networks) Resume() {
 	}
 }
 
-// Restore implements stack.RestoredEndpoint. It rebuilds the networks once the root namespace has its new address.
+// Restore implements stack.RestoredEndpoint. It rebuilds the networks once the root namespace has its new address, and then restores the
+// sockets of the other namespaces.
 func (n *networks) Restore(*stack.Stack) {
+	namespacesOf(n.kernel, n.spaces...)
+	stacks := withUnrecorded(n.kernel, n.stacks)
+	for i, s := range stacks[1:] {
+		repairReassembly(s)
+		s.ResetConfig()
+		s.SetIPTables(netfilter.DefaultLinuxTables(s.Clock(), s.InsecureRNG()))
+		if i+1 < len(n.spaces) {
+			n.spaces[i+1].Stack().(*netstack.Stack).Stack = s //nolint:errcheck,forcetypeassert // as it was saved
+		}
+	}
+	if err := n.rebuild(); err != nil {
+		log.Warningf("the guest's networks are incomplete: %v", err)
+	}
+	sizes := prepareConnections(stacks)
+	var running sync.WaitGroup
+	g := gate{reached: make(chan struct{}), open: make(chan struct{})}
+	for _, s := range stacks[1:] {
+		s.RegisterRestoredEndpoint(g)
+		running.Go(s.Restore)
+		<-g.reached
+	}
+	finishNetworks = func() {
+		close(g.open)
+		running.Wait()
+		for _, s := range stacks {
+			resumeConnections(s, sizes)
+		}
+	}
+}
+
+// gate stops the restore of a stack after its last socket. gVisor would next wait for the sockets of all stacks, on a WaitGroup that panics if
+// another stack adds to it meanwhile.
+type gate struct{ reached, open chan struct{} }
+
+// Restore implements stack.RestoredEndpoint.
+func (g gate) Restore(*stack.Stack) {
+	g.reached <- struct{}{}
+	<-g.open
+}
+
+// rebuild creates the recorded links, addresses, routes and rules.
+func (n *networks) rebuild() error {
 	var all []plan
-	if err := json.Unmarshal([]byte(n.plans), &all); err != nil || len(all) != len(n.stacks) {
-		log.Warningf("the guest's networks are lost: %d plans for %d, %v", len(all), len(n.stacks), err)
-		return
+	err := json.Unmarshal([]byte(n.plans), &all)
+	if err != nil || len(all) != len(n.stacks) {
+		return errors.Join(err, fmt.Errorf("%d plans for %d networks", len(all), len(n.stacks)))
 	}
 	ends := vethEnds{}
 	for i, s := range n.stacks {
-		if i > 0 {
-			repairReassembly(s)
-			s.ResetConfig()
-			s.SetIPTables(netfilter.DefaultLinuxTables(s.Clock(), s.InsecureRNG()))
-			n.spaces[i].Stack().(*netstack.Stack).Stack = s //nolint:errcheck,forcetypeassert // as it was saved
-		}
-		if err := all[i].build(s, ends); err != nil {
-			log.Warningf("a network of the guest is incomplete: %v", err)
-		}
-		if i > 0 {
-			go s.Restore() // blocks until the sockets of all other stacks are restored
-		}
+		err = errors.Join(err, all[i].build(s, ends))
 	}
 	if !slices.ContainsFunc(all[0].Links, func(l planLink) bool { return l.Kind != "loopback" }) {
-		return // nothing is forwarded
+		return err // nothing is forwarded
 	}
-	if err := translateForwarded(n.stacks[0]); err != nil {
-		log.Warningf("%v", err)
-	}
+	return errors.Join(err, translateForwarded(n.stacks[0]))
 }
 
 // dropSavedNetworks removes the reference that StateSave left in a restored stack. Once saveNetworks had replaced that value, the next

@@ -1,6 +1,7 @@
 package compat
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"net/netip"
@@ -36,6 +37,7 @@ type planLink struct {
 	Down      bool           `json:"down"`
 	Bridge    tcpip.NICID    `json:"bridge"` // the bridge that the link is a port of
 	Pair      int            `json:"pair"`   // equal for both ends of a veth pair
+	MTU       uint32         `json:"mtu"`    // 0 before 0.7
 }
 
 type planRoute struct {
@@ -55,10 +57,10 @@ func planOf(s *stack.Stack, pairs map[uintptr]int) plan {
 		l := planLink{ID: id, Name: nic.Name, Hardware: []byte(nic.LinkAddress), Bridge: nic.Primary, Down: !nic.Flags.Up}
 		switch end := innermost(s.GetLinkEndpointByName(nic.Name)).(type) {
 		case *stack.BridgeEndpoint:
-			l.Kind = "bridge"
+			l.Kind, l.MTU = "bridge", end.MTU()
 			clear(*private.BridgeTable.Of(end))
 		case *veth.Endpoint:
-			l.Kind = "veth"
+			l.Kind, l.MTU = "veth", end.MTU()
 			shared := private.VethPair.Value(end).Pointer()
 			if pairs[shared] == 0 {
 				pairs[shared] = len(pairs) + 1
@@ -139,7 +141,8 @@ func (p plan) build(s *stack.Stack, ends vethEnds) error {
 
 // build creates a link.
 func (l planLink) build(s *stack.Stack, ends vethEnds) error {
-	const mtu = 1500 // gVisor's default for links that guests create
+	const defaultMTU = 1500 // gVisor's, for links that guests create
+	mtu := cmp.Or(l.MTU, defaultMTU)
 	var link stack.LinkEndpoint
 	options := stack.NICOptions{Name: l.Name, Kind: l.Kind, Multicast: true}
 	switch l.Kind {

@@ -2,7 +2,6 @@ package compat
 
 import (
 	"net/netip"
-	"slices"
 
 	"gvisor.dev/gvisor/pkg/abi/linux"
 	"gvisor.dev/gvisor/pkg/log"
@@ -53,12 +52,6 @@ func boundToInterface(t *kernel.Task, fd int32) bool {
 
 // rebinder moves the sockets of a restored stack from the guest's previous address to its new one.
 type rebinder struct{ previous netip.Addr }
-
-// rebindFirst has the stack run a rebinder before it restores any socket.
-func rebindFirst(s *stack.Stack, previous netip.Addr) {
-	pending := private.StackRestored.Of(s)
-	*pending = slices.Insert(*pending, 0, stack.RestoredEndpoint(rebinder{previous}))
-}
 
 // Restore implements stack.RestoredEndpoint.
 func (r rebinder) Restore(s *stack.Stack) {

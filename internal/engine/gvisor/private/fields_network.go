@@ -20,6 +20,7 @@ const (
 var (
 	StackResumable = field[[]stack.ResumableEndpoint]("pkg/tcpip/stack.Stack", "resumableEndpoints")
 	StackRestored  = field[[]stack.RestoredEndpoint]("pkg/tcpip/stack.Stack", "restoredEndpoints")
+	StackTunnels   = opaque("pkg/tcpip/stack.Stack", "preservedNICs", "map[tcpip.NICID]*nic")
 
 	BridgeTable = field[map[stack.BridgeFDBKey]stack.BridgeFDBEntry](bridge, "fdbTable")
 	VethPair    = opaque("pkg/tcpip/link/veth.Endpoint", "veth", "*veth")
@@ -37,9 +38,16 @@ var (
 	TCPNetworks    = field[[]tcpip.NetworkProtocolNumber](tcpEndpoint, "effectiveNetProtos")
 	TCPPortFlags   = field[ports.Flags](tcpEndpoint, "boundPortFlags")
 	TCPDevice      = field[tcpip.NICID](tcpEndpoint, "boundBindToDevice")
+	TCPStack       = field[*stack.Stack](tcpEndpoint, "stack")
+	TCPLink        = field[tcpip.NICID](tcpEndpoint, "boundNICID")
+	TCPOffload     = field[stack.GSO](tcpEndpoint, "gso")
+	TCPTerminate   = field[bool](tcpEndpoint, "terminateAtRestore")
+	TCPSender      = opaque(tcpEndpoint, "snd", "*sender")
 	UDPInfo        = field[stack.TransportEndpointInfo](udpEndpoint, "net.info")
 	UDPPort        = field[uint16](udpEndpoint, "localPort")
 	UDPNetworks    = field[[]tcpip.NetworkProtocolNumber](udpEndpoint, "effectiveNetProtos")
 	UDPPortFlags   = field[ports.Flags](udpEndpoint, "boundPortFlags")
 	UDPDevice      = field[tcpip.NICID](udpEndpoint, "boundBindToDevice")
+
+	SenderSegmentSize = field[int]("pkg/tcpip/transport/tcp.sender", "TCPSenderState.MaxPayloadSize")
 )

@@ -58,6 +58,11 @@ var SettableLimits map[limits.LimitType]struct{} //nolint:gochecknoglobals // as
 //go:linkname ReleaseFragments gvisor.dev/gvisor/pkg/tcpip/network/internal/fragmentation.(*Fragmentation).releaseReassemblersLocked
 func ReleaseFragments(fragments unsafe.Pointer)
 
+// SendData sends what a TCP connection has queued, and starts its timers. It requires the lock of the endpoint.
+//
+//go:linkname SendData gvisor.dev/gvisor/pkg/tcpip/transport/tcp.(*sender).sendData
+func SendData(sender unsafe.Pointer)
+
 // RuleTable returns a rule table in the format that iptables reads.
 //
 //go:linkname RuleTable gvisor.dev/gvisor/pkg/sentry/socket/netfilter.convertNetstackToBinary4

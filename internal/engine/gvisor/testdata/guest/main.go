@@ -236,6 +236,11 @@ func answer(cmd, arg string) string {
 		return "ok"
 	case "container":
 		return fmt.Sprint(container())
+	case "sockets":
+		step, seed, _ := strings.Cut(arg, " ")
+		return fmt.Sprint(sockets(step, seed))
+	case "dial-inside":
+		return fmt.Sprint(caught(func() { dialOutside(arg) }))
 	case "hear":
 		return hear(arg)
 	case "hear-inside": // the container
