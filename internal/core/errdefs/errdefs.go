@@ -34,6 +34,17 @@ var ErrInterrupted = errors.New("call interrupted")
 // can retry until it gets another result.
 var ErrSaving = errors.New("save in progress")
 
+// ErrCrashed accompanies ErrConflict if a bug of the engine ended a guest while it was starting. A retry would probably fail in the same way.
+var ErrCrashed = errors.New("engine crashed")
+
+// Crashed returns an error with the given message that matches ErrConflict and ErrCrashed.
+func Crashed(message string) error { return crashed(message) }
+
+type crashed string
+
+func (e crashed) Error() string { return string(e) }
+func (crashed) Unwrap() []error { return []error{ErrConflict, ErrCrashed} }
+
 // Error codes let clients distinguish errors of the same kind. They are E2B's unless noted.
 const (
 	// CodeIdempotencyMismatch means that an idempotency key was already used with a different request.

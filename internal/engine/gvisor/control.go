@@ -49,7 +49,7 @@ func (e *Engine) kill(ctx context.Context, g *guest) error {
 			return fmt.Errorf("wait for process %d: %w", g.proc.PID, err)
 		}
 	}
-	g.finish(e.cgroups)
+	g.finish(e)
 	e.restoreLimit(ctx, g) // releases its reservations, and waits for an attempt in flight
 	return nil
 }
@@ -95,7 +95,7 @@ func (e *Engine) Wait(ctx context.Context, id types.SandboxID) (engine.Exit, err
 			return engine.Exit{}, fmt.Errorf("wait for %s: %w", id, err)
 		}
 	}
-	return g.finish(e.cgroups), nil
+	return g.finish(e), nil
 }
 
 // Stats implements engine.Engine.

@@ -27,7 +27,7 @@
 // # Files
 //
 // Each guest has a directory below Config.Root, see engine.Registry. If it has no record, the guest's start was interrupted. The guest's
-// processes are then found through its cgroup or by their command line.
+// processes are then found through its cgroup or by their command line. The traces of failed sentries outlive their guests, in crashDir.
 //
 // # Concurrency
 //

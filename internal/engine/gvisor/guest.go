@@ -3,9 +3,6 @@ package gvisor
 import (
 	"errors"
 	"fmt"
-	"io"
-	"os"
-	"path/filepath"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -14,13 +11,7 @@ import (
 
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/engine"
-	"github.com/cloister-dev/cloister/internal/engine/cgroup"
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/sentryproto"
-)
-
-const (
-	panicFile    = "panic.log"
-	maxPanicText = 200
 )
 
 // record is what a later daemon needs to adopt a guest. Writing it is the last step of a start.
@@ -100,7 +91,7 @@ func (g *guest) pid() int {
 }
 
 // finish records a guest's exit once and returns it. The sentry must have exited, and its cgroup must still exist.
-func (g *guest) finish(groups *cgroup.Manager) engine.Exit {
+func (g *guest) finish(e *Engine) engine.Exit {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if g.exit != nil {
@@ -111,14 +102,14 @@ func (g *guest) finish(groups *cgroup.Manager) engine.Exit {
 		s = g.proc.reap()
 		g.proc.Close()
 	}
-	end := describe(s, g.stopped, groups.OOMKills(g.id) > 0, g.rec.MemoryBytes)
-	if end.OOM && !groups.ReachedLimit(g.id) {
+	end := describe(s, g.stopped, e.cgroups.OOMKills(g.id) > 0, g.rec.MemoryBytes)
+	if end.OOM && !e.cgroups.ReachedLimit(g.id) {
 		end.Reason = "out of memory: the node's sandboxes exceeded their shared memory budget, and this one was killed below its own limit of " +
 			types.FormatBytes(g.rec.MemoryBytes)
 	}
 	if !g.stopped && !end.OOM && (!s.known || s.wait.Signaled() || s.wait.ExitStatus() >= 2) {
-		if text := panicText(g.bundle); text != "" {
-			end.Code, end.Reason = -1, "the sentry failed: "+text
+		if reason, crashed := e.failure(g.id); reason != "" {
+			end.Code, end.Reason, end.Crashed = -1, reason, crashed
 		}
 	}
 	end.At = time.Now()
@@ -142,15 +133,4 @@ func describe(s status, stopped, killed bool, limit int64) engine.Exit {
 		return engine.Exit{Code: -1, Reason: fmt.Sprintf("the sentry was killed by signal %d (%s)", s.wait.Signal(), s.wait.Signal())}
 	}
 	return engine.Exit{Code: -1, Reason: "it exited while the daemon was not monitoring it: the exit status is unknown"}
-}
-
-// panicText returns the first line of a sentry's panic log.
-func panicText(bundle string) string {
-	f, err := os.Open(filepath.Join(bundle, panicFile)) //nolint:gosec // in the engine's own directory
-	if err != nil {
-		return ""
-	}
-	defer func() { _ = f.Close() }()                      // read-only
-	raw, _ := io.ReadAll(io.LimitReader(f, maxPanicText)) // a partial read is still useful
-	return sentryproto.OneLine(raw)
 }

@@ -80,9 +80,10 @@ func errNoColdBoot(id types.SandboxID) error {
 	return errdefs.Unsupportedf("sandbox %s was paused with its memory, and its engine cannot boot it from its files: resume it, then pause it with --files", id)
 }
 
-// suggestCold adds a hint about --cold to the error of a resume that failed because a volume changed.
+// suggestCold adds a hint about --cold to the error of a resume that failed because a volume changed, or the engine crashed.
 func (gs *guests) suggestCold(r *journal.Record, err error) error {
-	if !errors.Is(err, engine.ErrMountChanged) || !gs.canExtract(r) {
+	crashed := errors.Is(err, errdefs.ErrCrashed) && r.PausedKind == types.CheckpointMemory
+	if !crashed && !errors.Is(err, engine.ErrMountChanged) || !gs.canExtract(r) {
 		return err
 	}
 	return fmt.Errorf("%w; `cloister sandbox resume --cold %s` boots it from its files, without its processes", err, r.ID)

@@ -257,7 +257,7 @@ func (cr *creator) start(ctx context.Context, in *instance, o *createSpec) error
 func (cr *creator) started(ctx context.Context, in *instance, o *createSpec, how string) error {
 	cr.guests.adoptVolumes(ctx, in)
 	if !in.alive() {
-		return errdefs.Unavailablef("sandbox %s exited during startup", in.id)
+		return in.orCrash(errdefs.Unavailablef("sandbox %s exited during startup", in.id))
 	}
 	if err := cr.checkNotEvacuating(); err != nil { // the evacuation may not have seen this sandbox
 		return err

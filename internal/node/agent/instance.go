@@ -2,6 +2,7 @@ package agent
 
 import (
 	"context"
+	"errors"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -110,7 +111,18 @@ func (in *instance) exitError() error {
 	if in.exit == nil {
 		return errdefs.Unavailablef("sandbox %s is being stopped", in.id)
 	}
+	if in.exit.Crashed {
+		return errdefs.Crashed(in.exit.Reason)
+	}
 	return errdefs.Unavailablef("sandbox %s stopped: %s", in.id, exitReason(in.exit, in.rec.Resources))
+}
+
+// orCrash replaces the error of a start if the engine has crashed, which is its cause.
+func (in *instance) orCrash(err error) error {
+	if exit := in.exitError(); err != nil && errors.Is(exit, errdefs.ErrCrashed) {
+		return exit
+	}
+	return err
 }
 
 // interrupt cancels the operation in flight, if there is one.

@@ -217,7 +217,7 @@ func (sv *saver) restore(ctx context.Context, in *instance) error {
 // putRestored commits a restore. The guest becomes authoritative, and the checkpoint becomes its recovery point.
 func (sv *saver) putRestored(ctx context.Context, in *instance, r journal.Record, change string) error {
 	if !in.alive() {
-		return errdefs.Unavailablef("sandbox %s exited during startup", in.id)
+		return in.orCrash(errdefs.Unavailablef("sandbox %s exited during startup", in.id))
 	}
 	at := now()
 	spent := ""
@@ -264,6 +264,9 @@ func (sv *saver) abortResume(ctx context.Context, in *instance, cause error) err
 		r.EngineVersion = version
 	}
 	t := transition{to: types.StatePaused, level: "warn", line: fmt.Sprintf("resume failed, the sandbox is still paused: %v", cause)}
+	if errors.Is(cause, errdefs.ErrCrashed) {
+		t.event, t.message = "crashed", fmt.Sprintf("%.*s", maxReasonBytes, cause.Error())
+	}
 	if r.RollingBack { // it was running until now
 		t.event = "paused"
 	}

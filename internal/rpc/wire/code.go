@@ -24,6 +24,7 @@ var KindOfCode = map[connect.Code]error{
 	connect.CodeAborted:            errdefs.ErrConflict,
 	connect.CodeFailedPrecondition: errdefs.ErrConflict,
 	connect.CodeAlreadyExists:      errdefs.ErrConflict,
+	connect.CodeDataLoss:           errdefs.Crashed("engine crashed"),
 	connect.CodeUnimplemented:      errdefs.ErrUnsupported,
 	connect.CodePermissionDenied:   errdefs.ErrDenied,
 	connect.CodeUnauthenticated:    errdefs.ErrDenied,
@@ -36,6 +37,7 @@ var codeOfKind = []struct {
 	kind error
 	code connect.Code
 }{
+	{errdefs.ErrCrashed, connect.CodeDataLoss},
 	{errdefs.ErrNotFound, connect.CodeNotFound},
 	{errdefs.ErrConflict, connect.CodeFailedPrecondition},
 	{errdefs.ErrInvalid, connect.CodeInvalidArgument},

@@ -80,6 +80,9 @@ func (c *Cluster) CreateAt(ctx context.Context, room *Reservation, msg *agentv1.
 	if ctx.Err() == nil || err == nil { // a canceled request is not the node's failure
 		c.Nodes.RecordOutcome(node, IsNodeFault(err), time.Now())
 	}
+	if errors.Is(err, errdefs.ErrCrashed) { // the node reports nothing of a sandbox that never ran
+		c.Emit(ctx, Event{Type: "crashed", NodeID: node, Project: types.ParseProject(msg.GetProject()), Message: err.Error()})
+	}
 	if errors.Is(err, errdefs.ErrConflict) && errors.Is(ctx.Err(), context.Canceled) { // the node has confirmed the cancellation
 		err = MarkedAs(ctx.Err(), errNotCreated)
 	}

@@ -23,6 +23,7 @@ func sandboxEvents() []EventType {
 		{"killed", "the sandbox was killed on request"},
 		{"timed_out", "the sandbox reached its timeout"},
 		{"failed", "the sandbox exited unexpectedly; the message has the reason"},
+		{"crashed", "a sandbox could not be created or resumed, because its sentry crashed; the message has the path of the trace"},
 		{"lost", "the sandbox's node is down, or its process exited while the node's daemon was not running"},
 		{"found", "a lost sandbox is available again because its node reconnected"},
 		{"adopted", "the sandbox's node restarted and found it still running"},
