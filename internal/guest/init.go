@@ -50,6 +50,8 @@ type initRequest struct {
 	KeepStreams bool `json:"keepStreams"`
 	// Services are shell commands that start the services of a sandbox that has booted.
 	Services []string `json:"services"`
+	// DockerMirror is the address of the node's mirror of Docker Hub, or empty.
+	DockerMirror *string `json:"dockerMirror"`
 }
 
 // volumeMount is a directory that the node mounts. The agent only ensures that it exists.
@@ -192,6 +194,9 @@ func (s *Server) configureSystem(r *http.Request, q *initRequest) {
 	}
 	if q.CABundle != "" {
 		try("install certificates", s.installCertificates(q.CABundle))
+	}
+	if q.DockerMirror != nil {
+		try("set Docker's mirror", s.useMirror(r.Context(), *q.DockerMirror))
 	}
 	for _, v := range q.VolumeMounts {
 		if filepath.IsAbs(v.Path) {

@@ -73,6 +73,7 @@ type Server struct {
 	idle     idleReleaser
 	marked   atomic.Bool // /run/e2b/.E2B_SANDBOX has been written
 	handler  http.Handler
+	mirror   mirrorRelay
 
 	interpreter                    onDemandInterpreter
 	servicesStarted, keysGenerated atomic.Bool

@@ -14,6 +14,9 @@ const AgentPort = 49983
 // InterpreterPort is the port of the code interpreter in each sandbox.
 const InterpreterPort = 49999
 
+// DockerMirrorPort is the loopback port at which the guest agent relays the node's registry mirror.
+const DockerMirrorPort = 49981
+
 // PrivilegedPorts returns the guest's ports whose servers run code for whoever has the guest agent's token. Forks, snapshots and former
 // nodes know that token, so only a proxy may reach these ports, and it passes on no token that it has not verified.
 func PrivilegedPorts() []uint16 { return []uint16{AgentPort, InterpreterPort} }

@@ -51,6 +51,8 @@ type Config struct {
 	Resolvers func() []netip.Addr
 	// ProxyEnv has the proxy variables of sandboxes and build steps with unrestricted internet access.
 	ProxyEnv map[string]string
+	// DockerMirror is the address at which guests reach the node's mirror of Docker Hub. It may be empty.
+	DockerMirror string
 	// ExtraCA has PEM certificates that all sandboxes trust.
 	ExtraCA string
 	// NetworkPrefixes returns the node's parts of overlay-range. It may be nil.

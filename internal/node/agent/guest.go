@@ -209,13 +209,17 @@ type initBody struct {
 	CABundle       string            `json:"caBundle,omitempty"`
 	Warm           bool              `json:"warm,omitempty"`
 	Services       []string          `json:"services,omitempty"`
+	DockerMirror   string            `json:"dockerMirror"` // also if empty, which replaces that of a former node
 	// KeepStreams lets clients continue the commands that were open before the restore.
 	KeepStreams bool `json:"keepStreams,omitempty"`
 }
 
 // identityOf returns the settings that do not depend on who claims the sandbox. Each of them makes the guest agent write files.
 func (gs *guests) identityOf(id types.SandboxID, template types.TemplateID) initBody {
-	return initBody{Timestamp: now(), Hostname: string(id), Resolvers: gs.resolvers(), SandboxID: string(id), TemplateID: string(template)}
+	return initBody{
+		Timestamp: now(), Hostname: string(id), Resolvers: gs.resolvers(), SandboxID: string(id), TemplateID: string(template),
+		DockerMirror: gs.cfg.DockerMirror,
+	}
 }
 
 // omitSent omits the settings that the guest agent has already received. The agent keeps the values of omitted fields.

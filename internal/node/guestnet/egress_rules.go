@@ -97,7 +97,7 @@ func (r ruleSet) divert() [][]expr.Any {
 	if r.overlay.Range.IsValid() {
 		out = append(out, rule(r.toOverlay(), accept))
 	}
-	return slices.Concat(out, r.openRule(), [][]expr.Any{
+	return slices.Concat(out, r.openRule(), r.mirrorRules(false), [][]expr.Any{
 		rule(proxied(), r.toResolver(unix.IPPROTO_TCP), redirect(at.DNS)),
 		rule(proxied(), ipv4(expr.CmpOpEq), protocolIs(unix.IPPROTO_TCP), redirect(at.TLS)),
 		rule(injected(), ipv4(expr.CmpOpEq), toPort(unix.IPPROTO_TCP, 443), redirect(at.TLS)),

@@ -40,6 +40,7 @@ type ruleSet struct {
 	overlay     Overlay
 	exposure    Exposure
 	egress      bool   // the table has the chains for outbound rules
+	mirror      bool   // guests may connect to the registry mirror
 	noFIB       bool   // the kernel lacks nft_fib_inet
 	host        []span // the elements of setHost
 }
@@ -131,7 +132,7 @@ func (r ruleSet) chains() []chain {
 		}, r.block(destination(setDenied)))},
 		// Before the host's own DNAT, which would turn a connection to a published host port into a forwarded one.
 		{"local", nftables.ChainTypeFilter, nftables.ChainHookPrerouting, *nftables.ChainPriorityMangle, r.local(established)},
-		{"input", nftables.ChainTypeFilter, nftables.ChainHookInput, *nftables.ChainPriorityFilter - 10, slices.Concat(overlay.input, r.filterInput(), services.input, r.httpProxyInput(), [][]expr.Any{
+		{"input", nftables.ChainTypeFilter, nftables.ChainHookInput, *nftables.ChainPriorityFilter - 10, slices.Concat(overlay.input, r.mirrorRules(false), r.filterInput(), services.input, r.httpProxyInput(), [][]expr.Any{
 			rule(iif(expr.CmpOpNeq, r.plan.own()), verdict(expr.VerdictAccept)),
 			rule(established, verdict(expr.VerdictAccept)),
 		}, r.openRule(), [][]expr.Any{
@@ -159,7 +160,7 @@ func (r ruleSet) local(established []expr.Any) [][]expr.Any {
 		rule(established, verdict(expr.VerdictAccept)),
 		rule(ctState(expr.CtStateBitINVALID), verdict(expr.VerdictDrop)),
 	}
-	out = slices.Insert(out, 1, r.serviceRules().local...)
+	out = slices.Insert(out, 1, append(r.mirrorRules(true), r.serviceRules().local...)...)
 	out = append(out, r.block(destination(setRange))...) // including unassigned addresses, so that guests cannot probe which exist
 	here := r.toHost(expr.CmpOpEq)
 	if open := r.openRule(here); open != nil { // connections to openings are subject to the limits too

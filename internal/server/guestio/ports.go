@@ -60,7 +60,7 @@ func listening(tables string) []uint16 {
 			continue
 		}
 		_, digits, _ := strings.Cut(fields[1], ":")
-		if port, err := strconv.ParseUint(digits, 16, 16); err == nil && port != types.AgentPort {
+		if port, err := strconv.ParseUint(digits, 16, 16); err == nil && port != types.AgentPort && port != types.DockerMirrorPort {
 			ports = append(ports, uint16(port))
 		}
 	}
