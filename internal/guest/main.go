@@ -11,6 +11,7 @@ import (
 	"runtime"
 	"syscall"
 
+	"github.com/cloister-dev/cloister/internal/guest/fetch"
 	"github.com/cloister-dev/cloister/internal/guest/interpreter"
 	"github.com/cloister-dev/cloister/internal/guest/mcpgateway"
 	"github.com/cloister-dev/cloister/internal/guest/vmidentity"
@@ -79,6 +80,8 @@ func findTool(args []string) func(context.Context) error {
 	switch args[0] {
 	case interpreter.Command:
 		return func(ctx context.Context) error { return interpreter.Run(ctx, DefaultPort, args[1:]) }
+	case fetch.Command:
+		return func(ctx context.Context) error { return fetch.Run(ctx, args[1:]) }
 	case noDockerCommand:
 		return refuseDocker
 	case mcpgateway.Command:

@@ -16,7 +16,7 @@ const (
 	// CurrentLevel is the level of this build.
 	CurrentLevel Level = 7
 	// AgentLevel is the level of the newest change to the guest agent for which operators should update their templates.
-	AgentLevel Level = 6
+	AgentLevel Level = 7
 	// ClusterLevel is the level of the newest feature that needs a finished upgrade.
 	ClusterLevel Level = 5
 	// ClusterRelease is the first release of ClusterLevel.

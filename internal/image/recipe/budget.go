@@ -1,14 +1,12 @@
 package recipe
 
 import (
-	"maps"
-	"slices"
 	"strings"
 
 	"github.com/moby/buildkit/frontend/dockerfile/shell"
 )
 
-// variableCost is the cost, in bytes, of copying one variable into the map that a word is expanded with.
+// variableCost is the cost, in bytes, of copying or visiting one variable.
 const variableCost = 16
 
 // expansionBudget limits how much a Dockerfile can grow through variable expansion. Forty lines of ARG A=$A$A would otherwise exhaust
@@ -27,44 +25,54 @@ func (a *expansionBudget) check(line int) error {
 	return lineError(line, "variable expansion may grow it beyond %.0f MiB; build it with `cloister template build`", a.limit/(1<<20))
 }
 
-// process expands the variables in a word and also returns those that are not set.
-func (a *expansionBudget) process(lex *shell.Lex, word string, vars map[string]string, line int) (string, map[string]struct{}, error) {
-	out, unset, err := lex.ProcessWord(word, &metered{vars: vars, word: word, of: a, size: float64(len(word))})
+// process expands the variables in a word of a Dockerfile.
+func (a *expansionBudget) process(lex *shell.Lex, word string, line int, lookup func(string) (string, bool)) (string, error) {
+	out, err := a.expand(lex, word, lookup)
 	if err := a.check(line); err != nil {
-		return "", nil, err
+		return "", err
 	}
 	if err != nil {
-		return "", nil, lineError(line, "%.200q: %v", word, err)
+		return "", lineError(line, "%.200q: %.400v", word, err)
 	}
-	return out, unset, nil
+	return out, nil
+}
+
+// expand returns the lexer's result, which is wrong once the budget is spent.
+func (a *expansionBudget) expand(lex *shell.Lex, word string, lookup func(string) (string, bool)) (string, error) {
+	out, _, err := lex.ProcessWord(word, &metered{lookup: lookup, word: word, of: a, size: float64(len(word)), growth: 1, reads: map[string]int{}})
+	return out, err
 }
 
 // metered supplies the variables for one word until the budget is spent.
 type metered struct {
-	vars map[string]string
-	word string
-	of   *expansionBudget
-	// size is an upper bound on the expanded word, in bytes.
-	size float64
+	lookup func(string) (string, bool)
+	word   string
+	of     *expansionBudget
+	// The expanded word has at most size times growth bytes.
+	size, growth float64
+	reads        map[string]int
 }
 
-func (m *metered) Keys() []string { return slices.Collect(maps.Keys(m.vars)) }
+// Keys is not called by the lexer.
+func (*metered) Keys() []string { return nil }
 
 func (m *metered) Get(name string) (string, bool) {
 	if m.of.spent() {
 		return "", true
 	}
-	value, set := m.vars[name]
+	value, set := m.lookup(name)
 	n := float64(len(value))
 	m.size += n
 	m.of.used += n + float64(len(m.word))
-	with := func(operator string) bool { return strings.Contains(m.word, "${"+name+operator) }
-	switch {
-	case with("/"): // a substitution can replace each byte of the value with the rest of the word
-		m.size *= n + 1
-		m.of.used += m.size
-	case with("#"), with("%"): // prefix and suffix removal compare each byte with it
-		m.of.used += m.size * n
+	uses := func(operator string) int { return strings.Count(m.word, "${"+name+operator) }
+	if m.reads[name]++; m.reads[name] <= uses("/") { // a substitution can replace each byte of the value with the rest of the word
+		m.growth *= n + 1
+	}
+	if m.growth > 1 {
+		m.of.used += m.size * m.growth
+	}
+	if uses("#")+uses("%") > 0 { // prefix and suffix removal compare each byte with it
+		m.of.used += m.size * m.growth * n
 	}
 	if m.of.spent() {
 		return "", true

@@ -61,6 +61,8 @@ type Source struct {
 	// Name and Content describe a here-document. Path is empty in that case.
 	Name    string
 	Content []byte
+	// text is the expanded here-document.
+	text value
 }
 
 // Options configure ParseDockerfile.
@@ -101,11 +103,23 @@ func ParseDockerfile(text []byte, opt Options) (*Dockerfile, error) {
 		if err != nil {
 			return nil, located(err)
 		}
+		if !utf8.ValidString(node.Original) && !isDescriptive(in) { // the parser has replaced those bytes in some arguments
+			return nil, notUTF8(node.StartLine, node.Original)
+		}
 		if err := cmp.Or(d.instruction(in, node.StartLine), d.budget.check(node.StartLine)); err != nil {
 			return nil, err
 		}
 	}
 	return d.finish()
+}
+
+// isDescriptive reports whether an instruction has only text for people.
+func isDescriptive(in any) bool {
+	switch in.(type) {
+	case *instructions.LabelCommand, *instructions.MaintainerCommand:
+		return true
+	}
+	return false
 }
 
 // ranges converts an optional location to a slice.
@@ -146,7 +160,7 @@ type reader struct {
 	lex    *shell.Lex
 	budget expansionBudget
 	// escape is the escape character that the Dockerfile chose.
-	escape rune
+	escape byte
 	from   bool
 	// outer are the ARGs before FROM.
 	outer  map[string]string
@@ -157,8 +171,8 @@ type reader struct {
 
 func newReader(opt Options, escape rune) *reader {
 	return &reader{
-		opt: opt, lex: shell.NewLex(escape), escape: escape, outer: platform(), budget: expansionBudget{limit: float64(opt.MaxBytes)},
-		stage: newStage(), used: map[string]bool{},
+		opt: opt, lex: shell.NewLex(escape), outer: platform(), budget: expansionBudget{limit: float64(opt.MaxBytes)},
+		stage: newStage(), used: map[string]bool{}, escape: string(escape)[0],
 	}
 }
 
@@ -205,6 +219,7 @@ func (d *reader) finish() (*Dockerfile, error) {
 		}
 		d.stage = d.stages[i]
 	}
+	d.dropHidden(0, 0)
 	if d.mounts > 0 {
 		d.step(0, Run, "rm -rf "+MountDir, "root")
 	}
@@ -219,7 +234,7 @@ func (d *reader) finish() (*Dockerfile, error) {
 	}
 	for _, s := range d.out.Steps {
 		if bad := slices.IndexFunc(s.Args, func(a string) bool { return !utf8.ValidString(a) }); bad >= 0 {
-			return nil, lineError(s.Line, "%.200q is not UTF-8; save the Dockerfile as UTF-8", s.Args[bad])
+			return nil, notUTF8(s.Line, s.Args[bad])
 		}
 	}
 	for _, name := range slices.Sorted(maps.Keys(d.opt.Args)) {
@@ -245,87 +260,52 @@ func (d *reader) proxy(name string) bool {
 	return true
 }
 
-// variables returns the variables for expansion after FROM. ENV overrides ARG.
-func (d *reader) variables() map[string]string {
-	d.budget.used += float64(variableCost * (len(d.build) + len(d.env)))
-	all := maps.Clone(d.build)
-	maps.Copy(all, d.env)
-	for name := range d.deferred {
-		delete(all, name)
-	}
-	return all
+// global expands a word that sees only the ARGs before FROM.
+func (d *reader) global(word string, line int) (string, error) {
+	return d.budget.process(d.lex, word, line, func(name string) (string, bool) {
+		text, set := d.outer[name]
+		return text, set
+	})
 }
 
-// expand expands a word that is needed before a sandbox exists, so an unset variable is an error.
-func (d *reader) expand(lex *shell.Lex, word string, vars map[string]string, line int) (string, error) {
-	out, unset, err := d.budget.process(lex, word, vars, line)
-	if err != nil {
-		return "", err
-	}
-	for _, name := range slices.Sorted(maps.Keys(unset)) {
-		if !hasOther(word, name) {
-			return "", lineError(line, "%.200q: %s is not set by an earlier ARG or ENV; variables of the base image are not available here", word, name)
-		}
-	}
-	return out, nil
-}
-
-// hasOther reports whether a word handles the variable being unset, as in ${name:-other}.
-func hasOther(word, name string) bool {
-	_, rest, found := strings.Cut(word, "${"+name)
-	return found && !strings.HasPrefix(rest, "}")
-}
-
-// word expands a step's argument. The base image may define an unset variable, so its reference is preserved for Expand, and everything
-// else is escaped. deferred reports whether there is such a reference.
-func (d *reader) word(word string, line int) (out string, deferred bool, err error) {
-	vars := d.variables()
-	out, unset, err := d.budget.process(d.lex, word, vars, line)
-	if err != nil {
-		return "", false, err
-	}
-	// A zero byte, which no Dockerfile contains, distinguishes a reference from a literal dollar sign.
-	for name := range unset {
-		if !hasOther(word, name) {
-			vars[name], deferred = "\x00"+name+"\x01", true
-		}
-	}
-	if deferred {
-		if out, _, err = d.budget.process(d.lex, word, vars, line); err != nil {
-			return "", false, err
-		}
-	}
-	return strings.NewReplacer("\x00", "${", "\x01", "}", `\`, `\\`, "$", `\$`).Replace(out), deferred, nil
-}
-
-// literal escapes s so that Expand leaves it unchanged.
-func literal(s string) string { return strings.NewReplacer(`\`, `\\`, "$", `\$`).Replace(s) }
-
-func (d *reader) arg(c *instructions.ArgCommand, line int) error {
-	vars, into := d.variables(), d.build
-	if !d.from {
-		vars, into = d.outer, d.outer
-	}
+// globalArg processes an ARG before FROM.
+func (d *reader) globalArg(c *instructions.ArgCommand, line int) (err error) {
 	for _, a := range c.Args {
-		value, set := d.opt.Args[a.Key]
 		d.used[a.Key] = true
-		switch {
+		if given, set := d.opt.Args[a.Key]; set {
+			d.outer[a.Key] = given
+		} else if a.Value != nil {
+			if d.outer[a.Key], err = d.global(*a.Value, line); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// arg processes an ARG in a stage. As in BuildKit, one with a value hides an earlier ENV during the build.
+func (d *reader) arg(c *instructions.ArgCommand, line int) (err error) {
+	for _, a := range c.Args {
+		if d.used[a.Key] = true; !slices.Contains(d.declared, a.Key) {
+			d.declared = append(d.declared, a.Key)
+		}
+		d.budget.used += float64(len(d.declared))
+		v, set := variable{isArg: true}, false
+		switch v.text, set = d.opt.Args[a.Key]; {
 		case set:
-		case a.Value != nil:
-			var err error
-			if value, err = d.expand(d.lex, *a.Value, vars, line); err != nil {
+		case a.Value == nil:
+			v.text, set = d.outer[a.Key]
+		default:
+			if v.value, err = d.evaluate(*a.Value, false, line); err != nil {
 				return err
 			}
 			set = true
-		case d.from:
-			value, set = d.outer[a.Key]
 		}
-		if !set {
-			continue
+		if v.deferred {
+			v.stored = d.store(a.Key, v.arg, line)
 		}
-		into[a.Key], vars[a.Key] = value, value
-		if d.from && !slices.Contains(d.declared, a.Key) {
-			d.declared = append(d.declared, a.Key)
+		if set {
+			d.vars[a.Key] = v
 		}
 	}
 	return nil
@@ -333,42 +313,22 @@ func (d *reader) arg(c *instructions.ArgCommand, line int) error {
 
 func (d *reader) setEnv(c *instructions.EnvCommand, line int) error {
 	var args []string
-	set, deferred := map[string]string{}, map[string]bool{}
+	set := map[string]variable{}
 	for _, kv := range c.Env { // each sees the variables as they were before the line
-		name, err := d.expand(d.lex, kv.Key, d.variables(), line)
-		if err != nil {
+		name, nameErr := d.early(kv.Key, line)
+		v, err := d.evaluate(kv.Value, false, line)
+		if err := cmp.Or(nameErr, err); err != nil {
 			return err
 		}
-		value, later, err := d.word(kv.Value, line)
-		if err != nil {
-			return err
-		}
-		args, deferred[name] = append(args, name, value), later
-		if set[name], err = d.plain(kv.Value, line); err != nil {
-			return err
-		}
+		args, set[name] = append(args, name, v.arg), variable{value: v}
 	}
-	for name, later := range deferred {
-		delete(d.env, name)
-		delete(d.deferred, name)
-		if later {
-			d.deferred[name] = true
-		} else {
-			d.env[name] = set[name]
-		}
-	}
+	maps.Copy(d.vars, set)
 	d.step(line, Env, args...)
 	return nil
 }
 
-// plain expands a word, treating unset variables as empty.
-func (d *reader) plain(word string, line int) (string, error) {
-	out, _, err := d.budget.process(d.lex, word, d.variables(), line)
-	return out, err
-}
-
 func (d *reader) workDir(c *instructions.WorkdirCommand, line int) error {
-	dir, _, err := d.word(c.Path, line)
+	dir, err := d.word(c.Path, line)
 	if err != nil {
 		return err
 	}
@@ -381,7 +341,7 @@ func (d *reader) workDir(c *instructions.WorkdirCommand, line int) error {
 }
 
 func (d *reader) setUser(c *instructions.UserCommand, line int) error {
-	name, _, err := d.word(c.User, line)
+	name, err := d.word(c.User, line)
 	if err != nil {
 		return err
 	}

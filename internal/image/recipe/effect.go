@@ -7,6 +7,8 @@ import (
 	"regexp"
 	"strings"
 
+	"github.com/moby/buildkit/frontend/dockerfile/shell"
+
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
 )
@@ -89,7 +91,7 @@ func checkCopy(s Step) error {
 		return errdefs.Invalidf("files hash %.80q: expected 1 to 128 characters of a-z, 0-9 and '-'", s.FilesHash)
 	case len(s.Args[0]) > maxPath || len(s.Args[1]) > maxPath:
 		return errdefs.Invalidf("COPY has a path of more than %d bytes", maxPath)
-	case len(s.Args) > 2 && !ownForm.MatchString(s.Args[2]):
+	case len(s.Args) > 2 && !ownForm.MatchString(s.Args[2]) && !strings.Contains(s.Args[2], "${"):
 		return errdefs.Invalidf("owner %.80q: expected user, user:group, or their numbers", s.Args[2])
 	case len(s.Args) > 3 && s.Args[3] != "" && !modeForm.MatchString(s.Args[3]):
 		return errdefs.Invalidf("mode %.20q: expected 0 to 7777, in octal", s.Args[3])
@@ -159,7 +161,9 @@ func afterEnv(g types.GuestSettings, args []string) (types.GuestSettings, error)
 		if err != nil {
 			return g, err
 		}
-		env[args[i]] = value
+		if env[args[i]] = value; args[i+1] == "" && strings.HasPrefix(args[i], hiddenPrefix) {
+			delete(env, args[i])
+		}
 	}
 	total := 0
 	for name, value := range env {
@@ -185,104 +189,74 @@ func Resolve(name string, g types.GuestSettings) string {
 	return joined
 }
 
-// Expand expands variables as Docker does in ENV, WORKDIR, USER and COPY: $NAME, ${NAME}, ${NAME:-other} and ${NAME:+other}. A backslash
-// escapes '$' and itself. Unset variables are empty, except PATH and HOME. Any other syntax is left unchanged. Errors: ErrInvalid if the
-// result is too long.
+// Expand expands variables as Docker does in ENV, WORKDIR, USER and COPY: $NAME, ${NAME}, and ${NAME...} with any of BuildKit's modifiers. A
+// backslash escapes '$' and itself. Unset variables are empty, except PATH and HOME. Any other syntax is left unchanged, and so are quotes
+// outside of a modifier's operand. Errors: ErrInvalid if a modifier fails or the result is too long.
 func Expand(text string, g types.GuestSettings) (string, error) {
-	e := expander{g: g}
-	e.text(text, 0)
-	if e.out.Len() > maxExpanded {
-		return "", errdefs.Invalidf("%.40q becomes longer than %d bytes", text, maxExpanded)
+	var out strings.Builder
+	e := expander{g: g, budget: expansionBudget{limit: maxExpansionWork}}
+	for rest := text; rest != ""; {
+		piece, n, err := e.next(rest)
+		if out.WriteString(piece); out.Len() > maxExpanded || e.budget.spent() {
+			return "", errdefs.Invalidf("%.40q becomes longer than %d bytes", text, maxExpanded)
+		}
+		if err != nil {
+			return "", errdefs.Invalidf("%.400v", err)
+		}
+		rest = rest[n:]
 	}
-	return e.out.String(), nil
+	return out.String(), nil
 }
 
-// maxNesting limits the nesting of ${NAME:-other} and ${NAME:+other}.
-const maxNesting = 8
+const (
+	// maxNesting limits the nesting of modifiers.
+	maxNesting = 8
+	// maxExpansionWork is the expansionBudget of one argument.
+	maxExpansionWork = 64 << 20
+)
 
-// expander builds the expansion of a text. It stops soon after exceeding maxExpanded.
+// expander expands the pieces of one argument.
 type expander struct {
-	g   types.GuestSettings
-	out strings.Builder
+	g      types.GuestSettings
+	budget expansionBudget
 }
 
-func (e *expander) value(name string) string {
+func (e *expander) lookup(name string) (string, bool) {
 	if v, ok := e.g.Env[name]; ok {
-		return v
+		return v, true
 	}
 	switch name {
 	case "PATH":
-		return defaultPath
+		return defaultPath, true
 	case "HOME":
 		if e.g.User == "root" {
-			return "/root"
+			return "/root", true
 		}
-		return "/home/" + cmp.Or(e.g.User, DefaultUser)
+		return "/home/" + cmp.Or(e.g.User, DefaultUser), true
 	}
-	return ""
+	return "", false
 }
 
-func (e *expander) text(text string, depth int) {
-	for i := 0; i < len(text) && e.out.Len() <= maxExpanded; {
-		switch {
-		case text[i] == '\\' && i+1 < len(text) && (text[i+1] == '$' || text[i+1] == '\\'):
-			e.out.WriteByte(text[i+1])
-			i += 2
-		case text[i] == '$' && i+1 < len(text):
-			i += 1 + e.variable(text[i+1:], depth)
-		default:
-			e.out.WriteByte(text[i])
-			i++
-		}
-	}
-}
-
-// variable expands the reference that follows a '$', and returns the number of bytes that it consumed.
-func (e *expander) variable(text string, depth int) int {
-	if text[0] != '{' {
-		n := nameLength(text)
-		if n == 0 {
-			e.out.WriteByte('$')
-			return 0
-		}
-		e.out.WriteString(e.value(text[:n]))
-		return n
-	}
-	end := closing(text)
-	if end < 0 || depth == maxNesting {
-		e.out.WriteByte('$')
-		return 0
-	}
-	inner := text[1:end]
-	n := nameLength(inner)
-	v, rest := e.value(inner[:n]), inner[n:]
+// next expands the byte, escape or reference at the start of text, and returns its length.
+func (e *expander) next(text string) (piece string, n int, err error) {
 	switch {
-	case n > 0 && rest == "", n > 0 && strings.HasPrefix(rest, ":-") && v != "":
-		e.out.WriteString(v)
-	case n > 0 && strings.HasPrefix(rest, ":-"), n > 0 && strings.HasPrefix(rest, ":+") && v != "":
-		e.text(rest[2:], depth+1)
-	case n > 0 && strings.HasPrefix(rest, ":+"):
-	default:
-		e.out.WriteByte('$')
-		return 0
+	case strings.HasPrefix(text, `\$`), strings.HasPrefix(text, `\\`):
+		return text[1:2], 2, nil
+	case text[0] != '$':
+		return text[:1], 1, nil
 	}
-	return end + 1
-}
-
-// closing returns the index of the brace that closes the one at the start of text, or -1.
-func closing(text string) int {
-	open := 0
-	for i := range len(text) {
-		switch text[i] {
-		case '{':
-			open++
-		case '}':
-			if open--; open == 0 {
-				return i
-			}
-		}
+	if n = nameLength(text[1:]); n > 0 {
+		piece, _ = e.lookup(text[1 : 1+n])
+		return piece, 1 + n, nil
 	}
-	return -1
+	s := wordScanner{rest: text, escape: '\\'}
+	p, _ := s.reference()
+	e.budget.used += float64(len(p.text))
+	if !isName(p.name) || s.invalid || s.deepest > maxNesting {
+		return "$", 1, nil
+	}
+	piece, err = e.budget.expand(shell.NewLex('\\'), p.text, e.lookup)
+	return piece, len(p.text), err
 }
 
 // nameLength returns the length of the variable name at the start of text.

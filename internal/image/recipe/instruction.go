@@ -11,7 +11,6 @@ import (
 
 	"github.com/moby/buildkit/frontend/dockerfile/instructions"
 	"github.com/moby/buildkit/frontend/dockerfile/parser"
-	"github.com/moby/buildkit/frontend/dockerfile/shell"
 	mode "github.com/tonistiigi/dchapes-mode"
 )
 
@@ -21,6 +20,9 @@ func (d *reader) instruction(in any, line int) error {
 	case *instructions.Stage:
 		return d.startStage(c, line)
 	case *instructions.ArgCommand:
+		if !d.from {
+			return d.globalArg(c, line)
+		}
 		return d.arg(c, line)
 	}
 	if !d.from {
@@ -29,6 +31,7 @@ func (d *reader) instruction(in any, line int) error {
 		}
 		d.begin()
 	}
+	defer d.dropHidden(len(d.hidden), line) // only those of ARGs outlive their instruction
 	switch c := in.(type) {
 	case *instructions.EnvCommand:
 		return d.setEnv(c, line)
@@ -93,8 +96,11 @@ func (d *reader) run(c *instructions.RunCommand, line int) error {
 // runFlags returns the mounts of a RUN, and rejects unsupported flags.
 func (d *reader) runFlags(c *instructions.RunCommand, line int) (mounts []string, err error) {
 	err = c.Expand(func(word string) (string, error) {
-		out, _, err := d.word(word, line)
-		return out, err
+		if v, err := d.evaluate(word, false, line); err != nil || v.needs != "" { // only a target can be deferred
+			return v.arg, err
+		}
+		text, err := d.early(word, line)
+		return literal(text), err
 	})
 	if err != nil {
 		return nil, lineError(line, "%v", err)
@@ -118,15 +124,22 @@ var bashVariables = []string{"UID", "EUID", "PPID", "GROUPS", "SECONDS", "RANDOM
 // withArguments exports the build arguments to a command without persisting them in the template.
 func (d *reader) withArguments(command string) string {
 	var exported, given strings.Builder
-	for _, name := range d.declared {
-		if _, hidden := d.env[name]; !hidden && !d.deferred[name] && !slices.Contains(bashVariables, name) {
-			exported.WriteString(" " + name + "=" + Quote(d.build[name]))
+	assign := func(to *strings.Builder, name string) {
+		if v := d.vars[name]; v.deferred {
+			to.WriteString(" " + name + `="$` + v.stored + `"`)
+		} else {
+			to.WriteString(" " + name + "=" + Quote(v.text))
 		}
 	}
-	vars := d.variables()
+	d.budget.used += float64(variableCost * len(d.declared))
+	for _, name := range d.declared {
+		if d.vars[name].isArg && !slices.Contains(bashVariables, name) {
+			assign(&exported, name)
+		}
+	}
 	for _, name := range bashVariables {
-		if value, set := vars[name]; set {
-			given.WriteString(" " + name + "=" + Quote(value))
+		if v, set := d.vars[name]; set && (v.isArg || !v.deferred) {
+			assign(&given, name)
 		}
 	}
 	if given.Len() > 0 {
@@ -211,11 +224,11 @@ func (d *reader) copy(c *instructions.CopyCommand, line int) error {
 func (d *reader) add(c *instructions.AddCommand, line int) error {
 	local := instructions.SourcesAndDest{DestPath: c.DestPath, SourceContents: c.SourceContents}
 	for _, word := range c.SourcePaths {
-		src, err := d.expand(d.lex, word, d.variables(), line)
+		src, err := d.evaluate(word, false, line)
 		if err != nil {
 			return err
 		}
-		if !strings.Contains(src, "://") && !strings.HasPrefix(src, "git@") {
+		if !strings.Contains(src.text, "://") && !strings.HasPrefix(src.text, "git@") {
 			local.SourcePaths = append(local.SourcePaths, word)
 		} else if err := d.download(c, src, line); err != nil {
 			return err
@@ -241,15 +254,15 @@ func (d *reader) files(c copied) error {
 	if err != nil {
 		return err
 	}
-	owner, _, err := d.word(c.owner, c.line)
+	owner, err := d.word(c.owner, c.line)
 	if err != nil {
 		return err
 	}
-	dest, _, err := d.word(c.DestPath, c.line)
+	dest, err := d.evaluate(c.DestPath, false, c.line)
 	if err != nil {
 		return err
 	}
-	if dest == "" {
+	if dest.arg == "" {
 		return lineError(c.line, "COPY to an empty destination; expected a path, such as /app/")
 	}
 	for _, pattern := range c.exclude {
@@ -261,14 +274,18 @@ func (d *reader) files(c copied) error {
 	if err != nil {
 		return err
 	}
-	if len(sources) > 1 && !isDir(dest) {
-		return lineError(c.line, "several sources are copied to %q: expected a directory, %q", dest, dest+"/")
+	if len(sources) > 1 && !isDir(dest.arg) && !isDir(dest.text) {
+		return lineError(c.line, "several sources are copied to %q: expected a directory, %q", dest.arg, dest.arg+"/")
 	}
 	for _, src := range sources {
 		src.Mode = symbolic
-		step := Step{Type: Copy, Args: []string{literal(src.Path + src.Name), dest, owner, octal}}
+		step := Step{Type: Copy, Args: []string{literal(src.Path + src.Name), dest.arg, owner, octal}}
 		if err := d.planCopy(Planned{Step: step, Line: c.line, Source: src}, c.from); err != nil {
 			return err
+		}
+		if src.text.deferred { // the copy has created the file with its owner and mode
+			d.step(c.line, Run, fmt.Sprintf(`dest=%s; [ ! -d "$dest" ] || dest="$dest"/%s; printf %%s %s >"$dest"`,
+				d.forShell(dest, c.line), Quote(src.Name), d.forShell(src.text, c.line)), "root")
 		}
 	}
 	return nil
@@ -294,7 +311,7 @@ func (d *reader) planCopy(p Planned, from string) error {
 func (d *reader) sources(c copied) ([]*Source, error) {
 	var out []*Source
 	for _, word := range c.SourcePaths {
-		p, err := d.expand(d.lex, word, d.variables(), c.line)
+		p, err := d.early(word, c.line)
 		if err != nil {
 			return nil, err
 		}
@@ -306,16 +323,14 @@ func (d *reader) sources(c copied) ([]*Source, error) {
 		if f.Path == "" || strings.Contains(f.Path, "/") || isPattern(f.Path) || f.Path == "." || f.Path == ".." {
 			return nil, lineError(c.line, "here-document %q: expected a plain file name", f.Path)
 		}
-		text := f.Data
+		v := value{text: f.Data}
 		if f.Expand {
-			raw := shell.NewLex(d.escape)
-			raw.RawQuotes, raw.RawEscapes = true, true
 			var err error
-			if text, err = d.expand(raw, text, d.variables(), c.line); err != nil {
+			if v, err = d.evaluate(f.Data, true, c.line); err != nil {
 				return nil, err
 			}
 		}
-		out = append(out, &Source{Name: f.Path, Content: []byte(text)})
+		out = append(out, &Source{Name: f.Path, Content: []byte(v.text), text: v})
 	}
 	return out, nil
 }
@@ -326,7 +341,7 @@ func isDir(dest string) bool {
 
 // permissions parses --chmod. An octal mode becomes an argument of the step, and a symbolic one such as u+x is applied to the files.
 func (d *reader) permissions(word string, line int) (octal, symbolic string, err error) {
-	text, err := d.expand(d.lex, word, d.variables(), line)
+	text, err := d.early(word, line)
 	if err != nil || text == "" {
 		return "", "", err
 	}

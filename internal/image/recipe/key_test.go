@@ -174,7 +174,9 @@ func TestExpand(t *testing.T) {
 		`\$A \\$A \x`:          `$A \1 \x`,
 		"100%$":                "100%$",
 		"$1 $ ${ ${} ${A":      "$1 $ ${ ${} ${A",
-		"${A?no}":              "${A?no}",
+		"${A?no}":              "1",
+		"${A_B/3/x}${E-y}":     "x",
+		"${A:0:1}":             "${A:0:1}",
 		"$HOME":                "/root",
 	} {
 		if got, err := Expand(text, g); err != nil || got != want {

@@ -19,20 +19,18 @@ type stage struct {
 	badImage error
 	// steps include those of the stage in FROM. The step cache prevents them from running twice.
 	steps []Planned
-	// build are the ARGs, and env the variables set by ENV.
-	build, env map[string]string
-	// deferred are the variables whose ENV refers to a variable of the base image. Only the sandbox can expand them.
-	deferred   map[string]bool
-	declared   []string
+	// vars has the latest ARG or ENV of each name, and declared the names of all ARGs.
+	vars     map[string]variable
+	declared []string
+	// hidden are the variables that reader.store has set.
+	hidden     []string
 	shell      []string // of SHELL; nil for the default
 	user, dir  bool
 	mounts     int
 	entry, cmd *instructions.ShellDependantCmdLine
 }
 
-func newStage() *stage {
-	return &stage{build: map[string]string{}, env: map[string]string{}, deferred: map[string]bool{}}
-}
+func newStage() *stage { return &stage{vars: map[string]variable{}} }
 
 // begin starts a stage on an image, with the steps that set the initial user and directory.
 func (d *reader) begin() {
@@ -46,8 +44,8 @@ func (d *reader) begin() {
 func (d *reader) extend(parent *stage) {
 	d.stage = new(*parent)
 	d.stages = append(d.stages, d.stage)
-	d.build, d.env, d.deferred, d.declared = maps.Clone(d.build), maps.Clone(d.env), maps.Clone(d.deferred), slices.Clip(d.declared)
-	d.budget.used += float64(variableCost * (len(d.build) + len(d.env) + len(d.deferred) + len(d.steps)))
+	d.vars, d.declared, d.hidden = maps.Clone(d.vars), slices.Clip(d.declared), slices.Clone(d.hidden)
+	d.budget.used += float64(variableCost * (len(d.vars) + len(d.steps)))
 	d.steps = nil
 	for _, p := range parent.steps {
 		d.plan(p)
@@ -69,7 +67,7 @@ func (d *reader) startStage(s *instructions.Stage, line int) error {
 	case s.Platform != "":
 		d.warn(line, "--platform is ignored: the image is pulled for the host's architecture")
 	}
-	image, err := d.expand(d.lex, s.BaseName, d.outer, line)
+	image, err := d.global(s.BaseName, line)
 	if err == nil && image == "" {
 		err = lineError(line, "FROM %q: expected an image, such as debian:trixie", image)
 	}
@@ -85,7 +83,7 @@ func (d *reader) startStage(s *instructions.Stage, line int) error {
 
 // origin resolves the value of --from to the number of an earlier stage, or to an image.
 func (d *reader) origin(word string, line int) (string, error) {
-	name, err := d.expand(d.lex, word, d.variables(), line)
+	name, err := d.early(word, line)
 	if err != nil {
 		return "", err
 	}

@@ -52,7 +52,7 @@ buildTest('ADD unpacks and downloads, and mounts leave nothing behind', async (d
   await run('sh', ['-c', 'mkdir d; echo packed >d/f; tar -czf a.tar.gz d; tar -cJf b.tar.xz -C d .; echo hunter2 >token; echo bound >input'], { cwd: dir })
   const sum = createHash('sha256').update('packed\n').digest('hex')
   const dockerfile = (checksum) => `ADD *.tar.* /unpacked
-RUN : ${checksum}; python3 -m http.server -d /unpacked 8000 >/dev/null 2>&1 & until curl -so /dev/null localhost:8000; do sleep 0.1; done
+RUN : ${checksum}; python3 -m http.server -d /unpacked 8000 >/dev/null 2>&1 & until curl -so /dev/null localhost:8000; do sleep 0.1; done; rm /usr/bin/curl
 ADD --checksum=sha256:${checksum} --chmod=644 http://localhost:8000/f /fetched/
 RUN --mount=type=cache,target=/made/cache echo cached >/made/cache/f
 RUN --mount=type=cache,target=/made/cache --mount=type=bind,source=input,target=/made/input --mount=type=tmpfs,target=/opt \\
@@ -63,6 +63,18 @@ RUN --mount=type=cache,target=/made/cache --mount=type=bind,source=input,target=
   assert.equal(await build(dockerfile(sum), check, ...flags), 'packed\npacked\npacked\nCACHED\nBOUND\nHUNTER2\nHUNTER2\n\n')
   await assert.rejects(build(dockerfile('0'.repeat(64)), check, ...flags), new RegExp(`has the checksum sha256:${sum}`))
   await assert.rejects(build('RUN --mount=type=secret,id=other,required true', check, ...flags), /requires the secret "other"/)
+})
+
+buildTest("modifiers, ARGs, owners and here-documents see the image's variables", async (_, build) => {
+  const dockerfile = `FROM replaced
+ARG OLD=\${PATH##*:}
+ENV PATH="/x\${PATH:+:$PATH}" OWNER=\${NONE:-user}
+COPY --chown=$OWNER --chmod=600 <<EOF /conf/
+# don't: \\$host '$OLD' \${PATH%%:*}$unset
+EOF
+RUN echo $OLD >/seen`
+  const got = await build(dockerfile, 'cat /conf/EOF /seen; [ -O /conf/EOF ] && ! env | grep CLOISTER_ARG', '--from-template', 'small')
+  assert.equal(got, "# don't: $host '/bin' /x\n/bin\n")
 })
 
 buildTest('a cache outlives its build, and copied files are newer than it', async (dir, build) => {
