@@ -90,7 +90,12 @@ func toAttachment(id types.SandboxID, n *journal.Network) guestnet.Attachment {
 }
 
 // policyOf returns the policy with which a guest starts or continues. That of a warm sandbox allows nothing, because it has no rules yet.
+// Any other sandbox without internet access gets rules that deny everything, so that its denials are logged.
 func policyOf(r *journal.Record) guestnet.Policy {
 	member, _ := r.Membership()
-	return guestnet.Policy{Project: r.Project, AllowInternet: r.AllowInternet, Rules: r.Egress, Member: member, Aliased: r.Network.Aliased}
+	p := guestnet.Policy{Project: r.Project, AllowInternet: r.AllowInternet, Rules: r.Egress, Member: member, Aliased: r.Network.Aliased}
+	if !r.Warm {
+		p.Rules = r.OutboundRules()
+	}
+	return p
 }

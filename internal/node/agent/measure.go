@@ -33,7 +33,7 @@ const (
 // measure reads a guest's resource usage, and adds it to the sandbox's activity.
 func (gs *guests) measure(ctx context.Context, in *instance, why occasion) (reading, error) {
 	in.mu.Lock()
-	incarnation, counted, hasRules := in.incarnation, in.meter.countedCPU, in.rec.Egress != nil
+	incarnation, counted, hasRules := in.incarnation, in.meter.countedCPU, !in.rec.AllowInternet && !in.rec.Warm
 	in.mu.Unlock()
 	st, err := gs.engine.Stats(ctx, in.id)
 	if err != nil {

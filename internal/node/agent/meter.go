@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"net"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/cloister-dev/cloister/internal/core/activity"
@@ -84,8 +85,16 @@ func (m *meter) addEgress(entries []types.EgressEntry) {
 		if m.EgressAt = e.Time; e.Verdict != types.EgressDenied {
 			continue
 		}
-		m.Pending.Add(&activity.Usage{Denied: 1, Destinations: []string{cmp.Or(e.Name, net.JoinHostPort(e.Address.String(), strconv.Itoa(int(e.Port))))}})
+		m.Pending.Add(&activity.Usage{Denied: 1, Destinations: []string{cmp.Or(hostOf(e.Name), net.JoinHostPort(e.Address.String(), strconv.Itoa(int(e.Port))))}})
 	}
+}
+
+// hostOf removes the labels of a service from a name. apt, for example, first looks up _http._tcp.HOST.
+func hostOf(name string) string {
+	for strings.HasPrefix(name, "_") && strings.Contains(name, ".") {
+		_, name, _ = strings.Cut(name, ".")
+	}
+	return name
 }
 
 // startMeter records the create of a sandbox.

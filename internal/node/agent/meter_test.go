@@ -147,7 +147,7 @@ func TestMeterFindsPeaksBetweenSamples(t *testing.T) {
 func TestMeterCountsEachDenialOnce(t *testing.T) {
 	var m meter
 	entries := []types.EgressEntry{
-		{Time: time.Unix(1, 0), Verdict: types.EgressDenied, Name: "pypi.org"},
+		{Time: time.Unix(1, 0), Verdict: types.EgressDenied, Name: "_https._tcp.pypi.org"},
 		{Time: time.Unix(2, 0), Verdict: types.EgressAllowed, Name: "example.org"},
 		{Time: time.Unix(3, 0), Verdict: types.EgressDenied, Address: netip.MustParseAddr("192.0.2.1"), Port: 22},
 	}

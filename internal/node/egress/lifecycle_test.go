@@ -172,6 +172,7 @@ func TestFilterThatCannotStart(t *testing.T) {
 		t.Errorf("%d networks remain", n)
 	}
 	l.guest(nil).wantName("a.test")
+	l.guest(types.NoInternet()).wantNoName("a.test")
 }
 
 func TestUpgradeWaitsForOpenConnections(t *testing.T) {

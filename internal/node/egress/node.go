@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io/fs"
 	"log/slog"
+	"net/netip"
 	"path/filepath"
 	"sync"
 	"time"
@@ -63,7 +64,7 @@ func (n *Node) Acquire(ctx context.Context, id types.SandboxID, p guestnet.Polic
 	if err != nil || p.Rules == nil {
 		return a, err
 	}
-	if err := n.filter.put(ctx, filter.Guest{ID: id, Address: a.GuestAddr, Project: p.Project, Rules: p.Rules}); err != nil {
+	if err := n.put(ctx, id, a.GuestAddr, p); err != nil {
 		return guestnet.Attachment{}, errors.Join(err, n.Release(ctx, id))
 	}
 	return a, nil
@@ -77,19 +78,26 @@ func (n *Node) SetPolicy(ctx context.Context, id types.SandboxID, p guestnet.Pol
 	case !attached:
 	case (p.Rules != nil || p.AllowInternet) && n.filter.has(id): // without rules, the filter still serves the connections that it has
 		put := make(chan error, 1)
-		go func() {
-			put <- n.filter.put(ctx, filter.Guest{ID: id, Address: address, Project: p.Project, Rules: p.Rules})
-		}()
+		go func() { put <- n.put(ctx, id, address, p) }()
 		err := n.Node.SetPolicy(ctx, id, p)
 		return errors.Join(err, <-put)
 	case p.Rules != nil: // the filter must know the sandbox before the firewall redirects to it
-		if err := n.filter.put(ctx, filter.Guest{ID: id, Address: address, Project: p.Project, Rules: p.Rules}); err != nil {
+		if err := n.put(ctx, id, address, p); err != nil {
 			return err
 		}
 	default:
 		n.filter.remove(ctx, id)
 	}
 	return n.Node.SetPolicy(ctx, id, p)
+}
+
+// put gives the filter a sandbox's rules. One without any access needs the filter only for its log, so it also runs while that is down.
+func (n *Node) put(ctx context.Context, id types.SandboxID, address netip.Addr, p guestnet.Policy) error {
+	err := n.filter.put(ctx, filter.Guest{ID: id, Address: address, Project: p.Project, Rules: p.Rules})
+	if p.Rules != nil && !p.Rules.NeedFilter() {
+		return nil // Run reports the failure, and retries
+	}
+	return err
 }
 
 // SetServices replaces the private services of all projects in the filter and in the firewall. See guestnet.Manager.
