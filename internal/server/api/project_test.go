@@ -94,6 +94,7 @@ var bodies = map[string]string{
 	"PATCH /v1/sandboxes/{id}/egress":        `{}`,
 	"PUT /v1/sandboxes/{id}/egress":          `{}`,
 	"PUT /sandboxes/{id}/paused-retention":   `{"pausedRetentionSeconds":3600}`,
+	"PUT /sandboxes/{id}/disk":               `{"diskSizeMB":65536,"allowRestart":true}`,
 	"PUT /sandboxes/{id}/network":            `{}`,
 }
 

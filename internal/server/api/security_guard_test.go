@@ -151,6 +151,7 @@ var twins = map[string]string{
 	"POST /vms/{id}/start": "POST /v1/vms/{id}/actions/{action}", "POST /vms/{id}/stop": "POST /v1/vms/{id}/actions/{action}",
 	"POST /api-keys": "POST /v1/keys", "PATCH /api-keys/{id}": "DELETE /v1/keys/{id}", "DELETE /api-keys/{id}": "DELETE /v1/keys/{id}",
 	"PUT /sandboxes/{id}/network": "PUT /v1/sandboxes/{id}/egress", "POST /secrets/{id}": "PUT /v1/secrets/{id}",
+	"PUT /sandboxes/{id}/disk":             "PUT /v1/sandboxes/{id}/resources",
 	"PUT /sandboxes/{id}/paused-retention": "PATCH /v1/sandboxes/{id}",
 	"POST /access-tokens":                  "POST /v1/own/keys", "DELETE /access-tokens/{id}": "DELETE /v1/own/keys/{id}",
 }

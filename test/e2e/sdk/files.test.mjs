@@ -21,6 +21,15 @@ sandboxTest('write, read, list, rename, remove', async (s) => {
   await assert.rejects(s.files.read('notes/z.txt'), FileNotFoundError)
 })
 
+sandboxTest("as on E2B, a write gives an existing file to the call's user, and retains its mode", async (s) => {
+  await s.commands.run('install -m 600 -o nobody /dev/null /tmp/private', { user: 'root' })
+  for (const user of ['root', 'user']) {
+    await s.files.write('/tmp/private', 'text', { user })
+    const info = await s.files.getInfo('/tmp/private')
+    assert.deepEqual([info.owner, info.group, info.mode], [user, user, 0o600])
+  }
+})
+
 sandboxTest('directories', async (s) => {
   assert.equal(await s.files.makeDir('x/y/z'), true)
   assert.equal(await s.files.makeDir('x/y/z'), false)

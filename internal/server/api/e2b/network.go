@@ -21,6 +21,9 @@ type outbound struct {
 type ruleWire struct {
 	Transform struct {
 		Headers map[string]string `json:"headers"`
+		Body    struct {
+			ResolveSecrets []string `json:"resolveSecrets"`
+		} `json:"body,omitzero"`
 	} `json:"transform,omitzero"`
 }
 
@@ -87,6 +90,9 @@ func (o *outbound) parse(internet bool) (rules *types.EgressRules, in types.Inje
 			return nil, in, errdefs.Invalidf("network.rules has %d rules for %.140q: the limit is 1 per host", len(list), host)
 		}
 		if in.Headers[host] = nil; len(list) == 1 { // a host without headers still hides a wildcard
+			if len(list[0].Transform.Body.ResolveSecrets) > 0 {
+				return nil, in, notSupported("transform.body.resolveSecrets in network.rules")
+			}
 			in.Headers[host] = list[0].Transform.Headers
 		}
 	}

@@ -52,6 +52,7 @@ func sandboxRoutes(s *server.Server, domain *string) []httpio.Route {
 		{Method: "GET", Path: "/v2/sandboxes/{id}/logs", Handle: h.logs, Permission: rbac.ViewProject, Summary: "Get a sandbox's log.", Params: maximums{"limit": maxLogs, "cursor": httpio.LastSecond * 1000}.params()},
 		{Method: "GET", Path: "/sandboxes/{id}/logs", Handle: h.logsLegacy, Permission: rbac.ViewProject, Summary: "Get a sandbox's log (legacy).", Params: maximums{"limit": maxLogs, "start": httpio.LastSecond * 1000}.params()},
 		{Method: "PUT", Path: "/sandboxes/{id}/network", Handle: h.updateNetwork, Permission: rbac.UseProject, Summary: "Replace a running sandbox's outbound rules.", Request: httpio.JSONBody[networkBody]()},
+		{Method: "PUT", Path: "/sandboxes/{id}/disk", Handle: h.growDisk, Permission: rbac.UseProject, Summary: "Enlarge a running sandbox's disk, with a restart.", Request: httpio.JSONBody[diskBody]()},
 		{Method: "PATCH", Path: "/sandboxes/{id}", Handle: h.update, Permission: rbac.UseProject, Summary: "Change a running sandbox's metadata.", Request: httpio.JSONBody[metadataBody]()},
 	}
 }
