@@ -16,10 +16,13 @@ const (
 	Release03 = "a16599f8"
 	Release04 = "6edc8b52"
 	Release05 = "6343e90b"
+	Release06 = "462229df"
 )
 
 // Releases returns the commits of all releases, oldest first.
-func Releases() []string { return []string{Release01, Release02, Release03, Release04, Release05} }
+func Releases() []string {
+	return []string{Release01, Release02, Release03, Release04, Release05, Release06}
+}
 
 // LastRelease returns the commit of the newest release.
 func LastRelease() string { return Releases()[len(Releases())-1] }

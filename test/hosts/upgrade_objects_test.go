@@ -59,6 +59,10 @@ func openObjectsOf(t *testing.T, commit string, minor int) {
 		cli("vm rotate-token stored")
 		options = []string{"7m", "33d", "192.0.2.7:8000"}
 	}
+	if minor >= 6 {
+		cli("project image-mode stored docker")
+		options = append(options, "docker")
+	}
 	if minor >= 3 {
 		out, code := c.Server.Run(t.Context(), "sh", "-c", `"$0" --data-dir "$1" secret create stored --host example.org <"$2"`, old, c.Server.DataDir(), file)
 		hasAll(t, out, code, 0)
