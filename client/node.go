@@ -8,12 +8,19 @@ import (
 	"time"
 )
 
-// Resources is an amount of CPU, memory and disk.
+// Resources is an amount of CPU, memory, disk and GPUs.
 type Resources struct {
 	MilliCPU    int64 `json:"milli_cpu"`
 	MemoryBytes int64 `json:"memory_bytes"`
 	DiskBytes   int64 `json:"disk_bytes"`
+	// GPUs counts whole devices. In a request, 0 inherits the number, and [NoGPUs] asks for none.
+	GPUs int64 `json:"gpus,omitempty"`
+	// GPUModel has words of the model that a sandbox needs, such as "h100". In a node's capacity, it has the full names.
+	GPUModel string `json:"gpu_model,omitempty"`
 }
+
+// NoGPUs is the value of [Resources].GPUs that overrides the GPUs of a template or a sandbox.
+const NoGPUs = -1
 
 // Node is a host that runs sandboxes and VMs.
 type Node struct {

@@ -6,7 +6,7 @@ import (
 	"net/url"
 )
 
-// Quota limits the resources of a project or a user. 0 means no limit.
+// Quota limits the resources of a project or a user. 0 means no limit, except for a project's GPUs.
 type Quota struct {
 	// Sandboxes, MilliCPU and MemoryBytes limit running sandboxes.
 	Sandboxes   int64 `json:"sandboxes,omitempty"`
@@ -16,6 +16,8 @@ type Quota struct {
 	DiskBytes int64 `json:"disk_bytes,omitempty"`
 	// CreatesPerMinute limits the creates and forks in any 60 seconds.
 	CreatesPerMinute int64 `json:"creates_per_minute,omitempty"`
+	// GPUs limits those of running sandboxes. A project has none until it is set.
+	GPUs int64 `json:"gpus,omitempty"`
 }
 
 // QuotaUsage is the current usage of the resources that a [Quota] limits.
@@ -24,15 +26,17 @@ type QuotaUsage struct {
 	MilliCPU    int64 `json:"milli_cpu"`
 	MemoryBytes int64 `json:"memory_bytes"`
 	DiskBytes   int64 `json:"disk_bytes"`
+	GPUs        int64 `json:"gpus,omitempty"`
 }
 
-// QuotaUpdate changes a quota. A nil field is unchanged, and 0 deletes the limit.
+// QuotaUpdate changes a quota. A nil field is unchanged, and 0 deletes the limit, or withdraws a project's GPUs.
 type QuotaUpdate struct {
 	Sandboxes        *int64 `json:"sandboxes,omitempty"`
 	MilliCPU         *int64 `json:"milli_cpu,omitempty"`
 	MemoryBytes      *int64 `json:"memory_bytes,omitempty"`
 	DiskBytes        *int64 `json:"disk_bytes,omitempty"`
 	CreatesPerMinute *int64 `json:"creates_per_minute,omitempty"`
+	GPUs             *int64 `json:"gpus,omitempty"`
 }
 
 // UpdateProjectRequest is the body of PATCH /v1/projects/{name}.

@@ -16,6 +16,8 @@ type Usage struct {
 	// UsedCPUHours is the CPU time that they consumed.
 	UsedCPUHours   float64 `json:"used_cpu_hours"`
 	MemoryGiBHours float64 `json:"memory_gib_hours"`
+	// GPUHours is the time for which they had GPUs, whether or not they used them.
+	GPUHours float64 `json:"gpu_hours,omitempty"`
 	// DiskGiBHours includes paused sandboxes.
 	DiskGiBHours float64 `json:"disk_gib_hours"`
 	// Created counts creates and forks. MostSandboxes is the peak number of running sandboxes.

@@ -51,6 +51,9 @@ func (d bootstrap) run(ctx context.Context) error {
 		d.reportReady(ctx, &ready)
 		return d.maintainTemplate(ctx)
 	}
+	if err := d.grantGPUs(ctx); err != nil {
+		return err
+	}
 	if err := d.ensureTemplate(ctx, d.server.Templates); err != nil {
 		return d.startWithoutTemplate(ctx, &ready, err)
 	}

@@ -17,11 +17,11 @@ import (
 
 // openFiles opens the node's journal and, for a local API, its event history. On the first start these wait for the disk, so the sentry is
 // unpacked concurrently.
-func (d *daemon) openFiles(ctx context.Context, capacity types.Resources) (*journal.Journal, *history.History, error) {
+func (d *daemon) openFiles(ctx context.Context, capacity types.Resources, gpus []string) (*journal.Journal, *history.History, error) {
 	var unpacking sync.WaitGroup
 	defer unpacking.Wait()
 	unpacking.Go(func() { _, _ = sentry.Install(d.path("node", "bin")) }) // sentryPath tries again, and reports a failure
-	jr, err := d.openJournal(ctx, capacity)
+	jr, err := d.openJournal(ctx, capacity, gpus)
 	if err != nil || d.server != nil {
 		return jr, nil, err
 	}
@@ -36,13 +36,13 @@ func (d *daemon) openFiles(ctx context.Context, capacity types.Resources) (*jour
 }
 
 // openJournal opens the node's journal. A joined node uses its member ID as the node ID.
-func (d *daemon) openJournal(ctx context.Context, capacity types.Resources) (*journal.Journal, error) {
+func (d *daemon) openJournal(ctx context.Context, capacity types.Resources, gpus []string) (*journal.Journal, error) {
 	known := cmp.Or(d.lock.Holder.Node, restoredNode(d.cfg.DataDir))
 	if d.member != nil {
 		known = types.NodeID(d.member.identity.Member().ID)
 	}
 	jr, err := journal.Open(ctx, datadir.JournalPath(d.cfg.DataDir), journal.Options{
-		Capacity: capacity, MaxSandboxes: d.cfg.MaxSandboxes, NodeID: known, ProvideDisk: d.disk.Provide,
+		Capacity: capacity, GPUs: gpus, MaxSandboxes: d.cfg.MaxSandboxes, NodeID: known, ProvideDisk: d.disk.Provide,
 	})
 	if err != nil {
 		return nil, fmt.Errorf("open journal: %w", err)

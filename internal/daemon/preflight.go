@@ -72,7 +72,7 @@ func Preflight(ctx context.Context, cfg *config.Config) []preflight.Finding {
 	} else {
 		s.MultiHostListeners = many
 	}
-	return slices.Concat(preflight.Run(ctx, s), noexecFindings(cfg), reserveFindings(cfg), storeDiskFindings(cfg))
+	return slices.Concat(preflight.Run(ctx, s), noexecFindings(cfg), reserveFindings(cfg), storeDiskFindings(cfg), gpuFindings(ctx, cfg))
 }
 
 // portsOf returns the listen addresses of the data directory's role, by setting. A host that has not joined is treated as a server.

@@ -12,6 +12,7 @@ import (
 	"syscall"
 
 	"github.com/cloister-dev/cloister/internal/guest/fetch"
+	"github.com/cloister-dev/cloister/internal/guest/gpusetup"
 	"github.com/cloister-dev/cloister/internal/guest/interpreter"
 	"github.com/cloister-dev/cloister/internal/guest/mcpgateway"
 	"github.com/cloister-dev/cloister/internal/guest/vmidentity"
@@ -82,6 +83,8 @@ func findTool(args []string) func(context.Context) error {
 		return func(ctx context.Context) error { return interpreter.Run(ctx, DefaultPort, args[1:]) }
 	case fetch.Command:
 		return func(ctx context.Context) error { return fetch.Run(ctx, args[1:]) }
+	case gpusetup.Command:
+		return func(ctx context.Context) error { return gpusetup.Run(ctx, args[1:]) }
 	case noDockerCommand:
 		return refuseDocker
 	case mcpgateway.Command:

@@ -87,7 +87,7 @@ func engineParts() []part {
 			tier: tierFull, paths: []string{"internal/engine/qemu"}, tag: emulated, weight: twoCPUs, timeout: 40 * time.Minute,
 			tests: []string{"TestEngine", "TestOrdinaryKernel", "TestHostUpdate"},
 		},
-		{tier: tierIntegration, paths: hosts("container_"), timeout: hostTimeout},
+		{tier: tierIntegration, paths: hosts("container_", "gpu_"), timeout: hostTimeout},
 		{
 			tier: tierFull, paths: []string{"internal/engine/container", "test/hosts/cgroup2"}, tag: emulated, weight: twoCPUs, timeout: 70 * time.Minute,
 			tests: []string{"TestThousandCycles", "TestContainersOnV2", "TestContainersUnderAppArmor"},

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"maps"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -67,15 +68,19 @@ func problemText(p client.HostProblem) string {
 }
 
 func nodeTable(w io.Writer, all []client.Node, showLabels bool) {
-	line := func(labels string, cells ...string) {
+	showGPUs := slices.ContainsFunc(all, func(n client.Node) bool { return n.Capacity.GPUs > 0 })
+	line := func(gpus, labels string, cells ...string) {
+		if showGPUs {
+			cells = append(cells, gpus)
+		}
 		if showLabels {
 			cells = append(cells, labels)
 		}
 		command.Row(w, cells...)
 	}
-	line("LABELS", "ID", "NAME", "STATE", "SANDBOXES", "WARM", "VMS", "CPU USED", "MEMORY USED", "FREE DISK", "ALLOCATED", "CLOCK", "ENGINES", "TAINTS", "VERSION", "ADDRESS", "SEEN", "CONTENTION")
+	line("GPUS", "LABELS", "ID", "NAME", "STATE", "SANDBOXES", "WARM", "VMS", "CPU USED", "MEMORY USED", "FREE DISK", "ALLOCATED", "CLOCK", "ENGINES", "TAINTS", "VERSION", "ADDRESS", "SEEN", "CONTENTION")
 	for _, n := range all {
-		line(command.Pairs(n.Labels), n.ID, n.Name, nodeState(n), strconv.Itoa(n.Sandboxes), strconv.Itoa(n.Warm), strconv.Itoa(n.VMs),
+		line(gpuShare(n), command.Pairs(n.Labels), n.ID, n.Name, nodeState(n), strconv.Itoa(n.Sandboxes), strconv.Itoa(n.Warm), strconv.Itoa(n.VMs),
 			physical(n, cpuShare), physical(n, memoryShare), freeDisk(n), allocated(n), clock(n), strings.Join(n.Engines, ","), taints(n), n.Version, command.OrDash(n.Address), command.Ago(n.LastSeenAt), contention(n, percent))
 	}
 }
@@ -100,6 +105,13 @@ func cpuShare(r client.Resources) string { return command.CPUs(r.MilliCPU) }
 func memoryShare(r client.Resources) string { return command.Size(r.MemoryBytes) }
 
 func diskShare(r client.Resources) string { return command.Size(r.DiskBytes) }
+
+func gpuShare(n client.Node) string {
+	if n.Capacity.GPUs == 0 {
+		return "-"
+	}
+	return fmt.Sprintf("%d/%d %s", n.Allocated.GPUs, n.Capacity.GPUs, n.Capacity.GPUModel)
+}
 
 // hasUsage reports whether the node's usage is known and current. A file system that holds a node is never empty.
 func hasUsage(n client.Node) bool { return n.UsedDisk > 0 && n.State != string(types.NodeDown) }
@@ -221,6 +233,9 @@ func (nc nodeCommands) printNode(n client.Node) error {
 		command.Row(w, "contention", contention(n, contentionText))
 		command.Row(w, "memory", memoryShare(n.Machine)+", "+usage(n, n.UsedMemory)+"; "+share(n, memoryShare))
 		command.Row(w, "disk", diskShare(n.Machine)+", "+usage(n, n.UsedDisk)+", "+freeDisk(n)+" free; "+share(n, diskShare))
+		if n.Capacity.GPUs > 0 {
+			command.Row(w, "gpus", gpuShare(n))
+		}
 		command.Row(w, "vms", fmt.Sprintf("%d, running with %s of memory (limit %s)", n.VMs, command.Size(n.VMMemoryBytes), command.Size(cmp.Or(n.VMMemoryLimitBytes, n.Capacity.MemoryBytes))))
 		if n.DiskPressure != "" {
 			command.Row(w, "disk pressure", n.DiskPressure)

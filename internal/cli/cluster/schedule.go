@@ -32,10 +32,11 @@ type explainFlags struct {
 	template, memory, disk                    string
 	cpu                                       float64
 	selector, affinity, tolerations, stickyTo string
+	gpus                                      client.Resources
 }
 
 func (f *explainFlags) request() (client.ExplainScheduleRequest, error) {
-	e := client.ExplainScheduleRequest{Template: f.template, Metadata: map[string]string{}}
+	e := client.ExplainScheduleRequest{Template: f.template, Resources: f.gpus, Metadata: map[string]string{}}
 	for key, value := range map[string]string{
 		"cloister.dev/node-selector": f.selector, "cloister.dev/node-affinity": f.affinity,
 		"cloister.dev/tolerations": f.tolerations, "cloister.dev/sticky-key": f.stickyTo,
@@ -80,6 +81,7 @@ func (nc nodeCommands) scheduleExplain() *cobra.Command {
 	}
 	fl := c.Flags()
 	fl.StringVarP(&f.template, "template", "t", "", "template `name` (default \"base\")")
+	command.GPUVars(c.Flags(), &f.gpus, "from the template")
 	command.CPUVar(fl, &f.cpu, "number of CPUs (default: from the template)")
 	fl.StringVar(&f.memory, "memory", "", "memory size, such as 1GiB (default: from the template)")
 	fl.StringVar(&f.disk, "disk", "", "disk size, such as 20GiB (default: from the template)")

@@ -137,6 +137,9 @@ func statusTable(w io.Writer, st client.Status, now client.UtilizationSample) {
 	contentionRow(w, now.Contention, st.Nodes["ready"])
 	resource("memory", memoryShare)
 	resource("disk", diskShare)
+	if st.Capacity.GPUs+st.Allocated.GPUs > 0 {
+		command.Row(w, "gpus", fmt.Sprintf("%d of %d allocated", st.Allocated.GPUs, st.Capacity.GPUs))
+	}
 	if st.Room != nil {
 		command.Row(w, "room", roomText(st.Room))
 	}

@@ -94,6 +94,11 @@ func (dc commands) start(c *cobra.Command, f *startFlags, s *settings, roles fun
 	if err := needRoot(c, r); err != nil {
 		return err
 	}
+	if r.Node && f.detach && c.Flags().Changed("gpus") && len(s.Config.GPUs) > 0 { // the daemon would start without them, and only log why
+		if _, err := daemon.CheckGPUs(ctx, s.Config); err != nil {
+			return err
+		}
+	}
 	if f.service {
 		if err := dc.checkService(ctx, s); err != nil {
 			return err

@@ -18,7 +18,8 @@ func (a iamCommands) projectQuota() *cobra.Command {
 		Short: "Show or set a project's quota",
 		Long: "Show or set a project's quota.\n\n" +
 			"Without flags, this shows the current limits. Limits that you omit are unchanged, and 0 removes a\n" +
-			"limit. Running sandboxes are not affected, even if they exceed a new limit.",
+			"limit. Running sandboxes are not affected, even if they exceed a new limit.\n\n" +
+			"A project has no GPUs until --gpus grants it some.",
 		Example:           "  cloister project quota course --sandboxes 20 --memory 16GiB\n  cloister project quota course --creates-per-minute 0",
 		Args:              command.Exactly(1, "one project"),
 		ValidArgsFunction: a.Complete(1, command.ProjectNames),
@@ -27,7 +28,7 @@ func (a iamCommands) projectQuota() *cobra.Command {
 
 // quotaCommand adds the quota flags to c, and makes it call set with their values.
 func quotaCommand(c *cobra.Command, set func(c *cobra.Command, name string, req client.QuotaUpdate) error) *cobra.Command {
-	var sandboxes, creates int64
+	var sandboxes, creates, gpus int64
 	var cpu float64
 	var memory, disk string
 	c.RunE = func(c *cobra.Command, args []string) error {
@@ -53,6 +54,7 @@ func quotaCommand(c *cobra.Command, set func(c *cobra.Command, name string, req 
 		given("memory", &req.MemoryBytes, memoryBytes)
 		given("disk", &req.DiskBytes, diskBytes)
 		given("creates-per-minute", &req.CreatesPerMinute, creates)
+		given("gpus", &req.GPUs, gpus)
 		return set(c, args[0], req)
 	}
 	c.Flags().Int64Var(&sandboxes, "sandboxes", 0, "allow at most `N` running sandboxes")
@@ -60,6 +62,7 @@ func quotaCommand(c *cobra.Command, set func(c *cobra.Command, name string, req 
 	c.Flags().StringVar(&memory, "memory", "", "total memory `SIZE` of running sandboxes, such as 16GiB")
 	c.Flags().StringVar(&disk, "disk", "", "total disk `SIZE` of running and paused sandboxes, such as 100GiB")
 	c.Flags().Int64Var(&creates, "creates-per-minute", 0, "allow at most `N` creates and forks in any 60 seconds")
+	c.Flags().Int64Var(&gpus, "gpus", 0, "allow running sandboxes `N` GPUs in total; with 0, a project has none, and a user has no limit")
 	return c
 }
 
@@ -105,6 +108,11 @@ func quotaRows(w io.Writer, limit *client.Quota, use *client.QuotaUsage) {
 			text += " of " + part.write(part.limit)
 		}
 		command.Row(w, part.name, text)
+	}
+	if q.GPUs > 0 {
+		command.Row(w, "gpus", count(use.GPUs)+" of "+count(q.GPUs))
+	} else if use.GPUs > 0 {
+		command.Row(w, "gpus", count(use.GPUs))
 	}
 	if q.CreatesPerMinute > 0 {
 		command.Row(w, "creates", fmt.Sprintf("at most %d per minute", q.CreatesPerMinute))

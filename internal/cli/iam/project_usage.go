@@ -4,6 +4,7 @@ import (
 	"encoding/csv"
 	"fmt"
 	"io"
+	"slices"
 	"strconv"
 	"time"
 
@@ -43,7 +44,12 @@ func (a iamCommands) projectUsage() *cobra.Command {
 			}
 			return a.Print(all, func(w io.Writer) {
 				head := []string{"DAY", "SANDBOX HOURS", "CPU HOURS", "MEMORY GIB HOURS", "DISK GIB HOURS", "CREATED", "PEAK RUNNING", "CPU HOURS USED"}
-				command.ProjectRows(w, head, all, func(u client.Usage) string { return u.Project }, func(u client.Usage) []string { return append(usageCells(&u, 1), hours(u.UsedCPUHours, 2)) })
+				if slices.ContainsFunc(all, func(u client.Usage) bool { return u.GPUHours > 0 }) {
+					head = append(head, "GPU HOURS")
+				}
+				command.ProjectRows(w, head, all, func(u client.Usage) string { return u.Project }, func(u client.Usage) []string {
+					return append(usageCells(&u, 1), hours(u.UsedCPUHours, 2), hours(u.GPUHours, 2))[:len(head)]
+				})
 			})
 		},
 	}
@@ -63,9 +69,9 @@ func hours(n float64, decimals int) string { return strconv.FormatFloat(n, 'f', 
 
 func usageCSV(to io.Writer, all []client.Usage) error {
 	w := csv.NewWriter(to)
-	_ = w.Write([]string{"day", "sandbox_hours", "cpu_hours", "memory_gib_hours", "disk_gib_hours", "created", "most_sandboxes", "project", "used_cpu_hours"}) // Flush reports write errors
+	_ = w.Write([]string{"day", "sandbox_hours", "cpu_hours", "memory_gib_hours", "disk_gib_hours", "created", "most_sandboxes", "project", "used_cpu_hours", "gpu_hours"}) // Flush reports write errors
 	for i := range all {
-		cells := append(usageCells(&all[i], 4), all[i].Project, hours(all[i].UsedCPUHours, 4))
+		cells := append(usageCells(&all[i], 4), all[i].Project, hours(all[i].UsedCPUHours, 4), hours(all[i].GPUHours, 4))
 		for i, c := range cells {
 			cells[i] = textfile.EscapeCSVCell(c)
 		}

@@ -78,6 +78,10 @@ func sandboxTable(w io.Writer, all []client.Sandbox, nodes command.NodesByID) {
 	if engines {
 		head = append(head, "ENGINE")
 	}
+	gpus := slices.ContainsFunc(all, func(s client.Sandbox) bool { return s.Resources.GPUs > 0 })
+	if gpus {
+		head = append(head, "GPUS")
+	}
 	causes := slices.ContainsFunc(all, func(s client.Sandbox) bool { return causeText(&s) != "" && causeText(&s) != "request" })
 	if causes {
 		head = append(head, "CAUSE")
@@ -86,6 +90,9 @@ func sandboxTable(w io.Writer, all []client.Sandbox, nodes command.NodesByID) {
 		cells := []string{s.ID, s.Template, s.State, command.CPUs(s.Resources.MilliCPU), command.Size(s.Resources.MemoryBytes), command.Ago(s.StartedAt), formatDeadline(s), nodes.Of(s.NodeID), command.Pairs(s.Metadata)}
 		if engines {
 			cells = append(cells, engineText(&s))
+		}
+		if gpus {
+			cells = append(cells, fmt.Sprint(s.Resources.GPUs))
 		}
 		if causes {
 			cells = append(cells, command.OrDash(causeText(&s)))
@@ -138,6 +145,7 @@ func sandboxDetail(w io.Writer, s client.Sandbox, nodes command.NodesByID) {
 	command.Row(w, "cpus", command.CPUs(s.Resources.MilliCPU))
 	command.Row(w, "memory", command.Size(s.Resources.MemoryBytes))
 	command.Row(w, "disk", command.Size(s.Resources.DiskBytes))
+	command.GPURow(w, s.Resources)
 	command.Row(w, "started", s.StartedAt.Local().Format(time.DateTime)+" ("+command.Ago(s.StartedAt)+")")
 	switch {
 	case s.State == statePaused:
@@ -175,6 +183,7 @@ type createFlags struct {
 	timeout       time.Duration
 	cpu           float64
 	memory, disk  string
+	gpus          client.Resources
 	egress        egressFlags
 	autoPause     bool
 	autoPauseKind string
@@ -202,6 +211,7 @@ func (f *createFlags) add(c *cobra.Command, timeout time.Duration) {
 	command.CPUVar(fl, &f.cpu, "number of CPUs (default: from the template)")
 	fl.StringVar(&f.memory, "memory", "", "memory size, such as 1GiB (default: from the template)")
 	fl.StringVar(&f.disk, "disk", "", "disk size, such as 20GiB (default: from the template)")
+	command.GPUVars(fl, &f.gpus, "from the template")
 	f.egress.add(c)
 	fl.BoolVar(&f.autoPause, "auto-pause", false, "pause the sandbox on timeout instead of killing it")
 	fl.BoolVar(&f.autoResume, "auto-resume", false, "resume the paused sandbox when a request arrives")
@@ -219,7 +229,7 @@ func wireSeconds(d time.Duration) int64 {
 }
 
 func (f *createFlags) request() (client.CreateSandboxRequest, error) {
-	req := client.CreateSandboxRequest{Template: cmp.Or(f.image, f.template), TimeoutSeconds: wireSeconds(f.timeout)}
+	req := client.CreateSandboxRequest{Template: cmp.Or(f.image, f.template), TimeoutSeconds: wireSeconds(f.timeout), Resources: f.gpus}
 	if f.timeout < 0 || (f.timeout > 0 && f.timeout < time.Second) {
 		return req, &command.UsageError{Err: fmt.Errorf("timeout %s: must be 0 (never) or at least 1s", f.timeout)}
 	}

@@ -24,7 +24,7 @@ func (sc sandboxCommands) sandboxRestart() *cobra.Command {
 		Long: "Restart sandboxes from their files, on their node's current gVisor version, and print their IDs.\n\n" +
 			"Their processes are killed and their memory is discarded. A running sandbox keeps its timeout. A\n" +
 			"paused one is booted and paused again.\n\n" +
-			"--cpus, --memory and --disk resize them. The disk can only grow.",
+			"--cpus, --memory, --disk and --gpus resize them. The disk can only grow.",
 		Example: "  cloister sandbox restart inx8o7vmx4f993ay4qv0\n  cloister sandbox restart inx8o7vmx4f993ay4qv0 --memory 4GiB --disk 40GiB\n" +
 			"  cloister sandbox restart --outdated --project all",
 		Args: func(c *cobra.Command, args []string) error {
@@ -42,7 +42,7 @@ func (sc sandboxCommands) sandboxRestart() *cobra.Command {
 			case !resize && slices.ContainsFunc([]string{"cpus", "memory", "disk"}, c.Flags().Changed):
 				return &command.UsageError{Err: errors.New("--cpus, --memory and --disk must be above zero")}
 			case resize && outdated:
-				return &command.UsageError{Err: errors.New("--outdated cannot be combined with --cpus, --memory or --disk")}
+				return &command.UsageError{Err: errors.New("--outdated cannot be combined with --cpus, --memory, --disk or --gpus")}
 			case resize:
 				return sc.each(c.Context(), ids, func(cn *clientconn.Conn, id string) (client.Sandbox, error) {
 					return cn.API.ResizeSandbox(c.Context(), id, size)

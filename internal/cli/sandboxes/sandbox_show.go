@@ -74,6 +74,7 @@ func (sc sandboxCommands) printRecord(ctx context.Context, cn *clientconn.Conn, 
 		command.Row(w, "node", command.NodesOf(ctx, cn).WithID(r.NodeID))
 		command.Row(w, "engine", r.Engine)
 		command.Row(w, "cpus", command.CPUs(r.Resources.MilliCPU))
+		command.GPURow(w, r.Resources)
 		command.Row(w, "metadata", command.Pairs(r.Metadata))
 		command.Row(w, "started", r.StartedAt.Local().Format(time.DateTime)+" ("+command.Ago(r.StartedAt)+")")
 		if r.End != "" {

@@ -114,6 +114,7 @@ func snapshotDetail(w io.Writer, s client.Snapshot) {
 	command.Row(w, "cpus", command.CPUs(s.Resources.MilliCPU))
 	command.Row(w, "memory", command.Size(s.Resources.MemoryBytes))
 	command.Row(w, "disk", command.Size(s.Resources.DiskBytes))
+	command.GPURow(w, s.Resources)
 	command.Row(w, "created", s.CreatedAt.Local().Format(time.DateTime)+" ("+command.Ago(s.CreatedAt)+")")
 	expiresRow(w, s.DeleteAt)
 }

@@ -134,6 +134,7 @@ func templateDetail(w io.Writer, t client.Template) {
 	command.Row(w, "cpus", command.CPUs(b.Resources.MilliCPU))
 	command.Row(w, "memory", command.SizeOrDash(b.Resources.MemoryBytes))
 	command.Row(w, "disk", command.SizeOrDash(b.Resources.DiskBytes))
+	command.GPURow(w, b.Resources)
 	command.Row(w, "user", command.OrDash(b.Guest.User))
 	command.Row(w, "directory", command.OrDash(b.Guest.WorkDir))
 	command.Row(w, "environment", command.Pairs(b.Guest.Env))
@@ -162,18 +163,21 @@ func templateDetail(w io.Writer, t client.Template) {
 type resourceFlags struct {
 	cpu          float64
 	memory, disk string
+	gpus         client.Resources
 }
 
 func (f *resourceFlags) add(c *cobra.Command, otherwise string) {
 	command.CPUVar(c.Flags(), &f.cpu, "number of CPUs per sandbox (default: "+otherwise+")")
 	c.Flags().StringVar(&f.memory, "memory", "", "memory per sandbox, such as 1GiB (default: "+otherwise+")")
 	c.Flags().StringVar(&f.disk, "disk", "", "disk size per sandbox, such as 20GiB (default: "+otherwise+")")
+	command.GPUVars(c.Flags(), &f.gpus, otherwise)
 }
 
 func (f *resourceFlags) read() (r client.Resources, err error) {
 	if f.cpu < 0 {
 		return r, &command.UsageError{Err: fmt.Errorf("cpu %g: must be a number of CPUs, such as 2 or 0.5", f.cpu)}
 	}
+	r = f.gpus
 	r.MilliCPU = int64(f.cpu * 1000)
 	if r.MemoryBytes, err = command.ParseSize("memory", f.memory); err != nil {
 		return r, err

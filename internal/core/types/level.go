@@ -55,6 +55,7 @@ const (
 	FeatureSystemd
 
 	FeatureDockerService
+	FeatureGPUs
 )
 
 // features has the level that introduced each feature, and a clause that describes an older version.
@@ -93,6 +94,7 @@ var features = [...]struct {
 	FeatureSystemd:    {6, "cannot run systemd"},
 
 	FeatureDockerService: {7, "cannot start Docker without the image's other services"},
+	FeatureGPUs:          {7, "knows no GPUs"},
 }
 
 // Level returns the level that introduced the feature.

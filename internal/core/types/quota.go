@@ -1,6 +1,6 @@
 package types
 
-// Quota limits the resources of a project. A zero field means no limit.
+// Quota limits the resources of a project. A zero field means no limit, except for a project's GPUs.
 type Quota struct {
 	// Sandboxes, MilliCPU and MemoryBytes apply to running sandboxes.
 	Sandboxes   int64 `json:"sandboxes,omitempty"`
@@ -10,6 +10,8 @@ type Quota struct {
 	DiskBytes int64 `json:"disk_bytes,omitempty"`
 	// CreatesPerMinute limits the creates and forks started in any 60 seconds.
 	CreatesPerMinute int64 `json:"creates_per_minute,omitempty"`
+	// GPUs applies to running sandboxes. A project has none until it is set.
+	GPUs int64 `json:"gpus,omitempty"`
 }
 
 // QuotaUse is a project's current use of the resources that a Quota limits.

@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// Resources is an amount of CPU, memory and disk, such as a node's capacity or a sandbox's limits.
+// Resources is an amount of CPU, memory, disk and GPUs, such as a node's capacity or a sandbox's limits.
 type Resources struct {
 	// MilliCPU is in thousandths of a CPU core.
 	MilliCPU int64 `json:"milli_cpu"`
@@ -13,21 +13,25 @@ type Resources struct {
 	MemoryBytes int64 `json:"memory_bytes"`
 	// DiskBytes is the writable space of the root file system.
 	DiskBytes int64 `json:"disk_bytes"`
+	// GPUs counts whole devices.
+	GPUs int64 `json:"gpus,omitempty"`
+	// GPUModel is the model that a sandbox asks for, or those that a node has. It is no amount, so sums and differences have none.
+	GPUModel string `json:"gpu_model,omitempty"`
 }
 
 // Add returns r + o.
 func (r Resources) Add(o Resources) Resources {
-	return Resources{r.MilliCPU + o.MilliCPU, r.MemoryBytes + o.MemoryBytes, r.DiskBytes + o.DiskBytes}
+	return Resources{MilliCPU: r.MilliCPU + o.MilliCPU, MemoryBytes: r.MemoryBytes + o.MemoryBytes, DiskBytes: r.DiskBytes + o.DiskBytes, GPUs: r.GPUs + o.GPUs}
 }
 
 // Sub returns r - o; parts may be negative.
 func (r Resources) Sub(o Resources) Resources {
-	return Resources{r.MilliCPU - o.MilliCPU, r.MemoryBytes - o.MemoryBytes, r.DiskBytes - o.DiskBytes}
+	return Resources{MilliCPU: r.MilliCPU - o.MilliCPU, MemoryBytes: r.MemoryBytes - o.MemoryBytes, DiskBytes: r.DiskBytes - o.DiskBytes, GPUs: r.GPUs - o.GPUs}
 }
 
-// Fits reports whether no field of r exceeds that of the available resources.
+// Fits reports whether no amount of r exceeds that of the available resources. A lack of GPUs affects only those who need one.
 func (r Resources) Fits(available Resources) bool {
-	return r.MilliCPU <= available.MilliCPU && r.MemoryBytes <= available.MemoryBytes && r.DiskBytes <= available.DiskBytes
+	return r.MilliCPU <= available.MilliCPU && r.MemoryBytes <= available.MemoryBytes && r.DiskBytes <= available.DiskBytes && r.GPUs <= max(0, available.GPUs)
 }
 
 // Sandbox is the record of one sandbox. Pass it by value, and never modify a shared Metadata map.

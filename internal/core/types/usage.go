@@ -17,6 +17,8 @@ type Usage struct {
 	Sandboxes, CPU float64
 	// Memory and Disk are in byte-seconds. Disk includes paused sandboxes.
 	Memory, Disk float64
+	// GPU is in GPU-seconds.
+	GPU float64 `json:",omitempty"`
 	// Worked is the CPU time consumed, in seconds.
 	Worked float64
 	// Made is the number of creates and forks. Most is the peak number of running sandboxes.

@@ -129,6 +129,9 @@ type Config struct {
 	ContainerProjects []string `name:"container-projects" help:"trusted projects that may use the container engine on this node, which then serves no other project; empty disables the engine"`
 	ContainerOnServer bool     `name:"container-on-server" help:"allow container-projects on a server or a launched host, where an escape from a container compromises the whole cluster"`
 
+	GPUs          []string `name:"gpus" common:"yes" help:"NVIDIA GPUs that this node offers to sandboxes: all, or indexes or UUIDs from nvidia-smi -L; on a single host, the project default gets them; empty disables GPUs"`
+	GPUDriverRoot string   `name:"gpu-driver-root" help:"directory whose proc, dev and usr contain the NVIDIA driver"`
+
 	OvercommitCPU      float64 `name:"overcommit-cpu" help:"CPU overcommit ratio: sandbox CPUs admitted per host CPU; idle sandboxes use no CPU time"`
 	OvercommitMemory   float64 `name:"overcommit-memory" help:"memory overcommit ratio, relative to host memory minus reserved-memory; 1 disables overcommit"`
 	OvercommitDisk     float64 `name:"overcommit-disk" help:"disk overcommit ratio, relative to free disk space minus reserved-disk; 1 disables overcommit"`
@@ -231,6 +234,7 @@ func Default() *Config {
 		KernelDir:      "/",
 		DefaultEngine:  types.EngineGVisor.String(),
 		StorageSecrets: "/etc/cloister/storage",
+		GPUDriverRoot:  "/",
 		S3Addressing:   "auto",
 		BackupInterval: 24 * time.Hour, BackupsKept: 7,
 		DefaultTemplate: "base", BaseTools: true, BaseSources: []string{"e2bdev/base:latest", "debian:trixie"}, RegistryTimeout: types.DefaultRegistryTimeout,

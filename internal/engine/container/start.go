@@ -160,7 +160,7 @@ func (s *startOp) spawn(ctx context.Context) (pid int, err error) {
 		return 0, err
 	}
 	oci.Process.ApparmorProfile = profile
-	if err := ctx.Err(); err != nil {
+	if err := cmp.Or(addGPUs(oci, s.spec.GPUs), ctx.Err()); err != nil {
 		return 0, err
 	}
 	return s.e.runc.run(ctx, id, oci)

@@ -44,6 +44,8 @@ type manifest struct {
 	Hostname string          `json:"hostname"`
 	// KVM means that the guest ran on gVisor's KVM platform.
 	KVM bool `json:"kvm,omitempty"`
+	// Driver is the version of the GPU driver; empty for a guest without GPUs.
+	Driver string `json:"driver,omitempty"`
 	// RecordFormat is the format of the disk's objects in a memory checkpoint: packed.Format or nested.Format.
 	RecordFormat int `json:"record_format,omitempty"`
 	// DiskBytes is the size of the guest's writes to its root.

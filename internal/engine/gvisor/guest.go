@@ -27,6 +27,8 @@ type record struct {
 	Hostname string          `json:"hostname"`
 	// Version is the gVisor version of the sentry; empty in records of 0.1 and 0.2.
 	Version string `json:"version,omitempty"`
+	// Driver is the version of the GPU driver; empty for a guest without GPUs.
+	Driver string `json:"driver,omitempty"`
 	// KVM means that the sentry uses gVisor's KVM platform.
 	KVM bool `json:"kvm,omitempty"`
 	// Device and Inode identify the guest's disk file.

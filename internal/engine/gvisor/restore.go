@@ -41,7 +41,7 @@ func checkpointOf(spec *engine.Spec) (manifest, error) {
 			spec.Checkpoint, m.Limits, spec.Limits)
 	}
 	spec.Args, spec.Env, spec.Hostname = []string{"checkpoint"}, nil, m.Hostname // gVisor requires a command, but does not run it
-	return m, nil
+	return m, checkSavedDriver(&m, spec.GPUs)
 }
 
 // restore makes the sentry load a memory checkpoint and run it.

@@ -72,7 +72,7 @@ func ociSpec(s engine.Spec, bundle string) *specs.Spec {
 			// root, so that it counts as disk and is included in snapshots.
 			{Destination: "/tmp", Type: "none-tmp"},
 		},
-		Linux: &specs.Linux{Namespaces: namespaces(s.NetNS)},
+		Linux: &specs.Linux{Namespaces: namespaces(s.NetNS), Devices: ociDevices(s.GPUs)},
 	}
 	addMounts(out, s.Mounts)
 	return out

@@ -25,6 +25,7 @@ type Main interface { //nolint:interfacebloat // it only combines the optional i
 	engine.Extractor
 	engine.Versioner
 	engine.Sharer
+	engine.GPUWatcher
 }
 
 // Engines dispatches calls to several engines. Prestarts, and the calls about gVisor's versions and shared files, use the main engine.

@@ -21,6 +21,7 @@ type first struct {
 	engine.Extractor
 	engine.Versioner
 	engine.Sharer
+	engine.GPUWatcher
 }
 
 // plain implements no optional interface.

@@ -101,7 +101,7 @@ func assemble(cfg Config, d *Deps) *Agent {
 	a.guests = &guests{
 		used:     cputime.NewMeter(),
 		registry: rg, hooks: guestHooks{died: a.died, keepFiles: a.keepFiles},
-		engine: d.Engine, cpu: d.CPU, network: d.Network, dial: d.Dial, volumes: a.Manager, sentries: d.Sentries, egressFilter: d.EgressFilter,
+		engine: d.Engine, cpu: d.CPU, network: d.Network, dial: d.Dial, volumes: a.Manager, sentries: d.Sentries, gpus: d.GPUs, egressFilter: d.EgressFilter,
 		limiter: fair.NewSemaphore[types.Project](fair.Limits{Slots: cfg.MaxStarting, MaxQueued: cfg.MaxWaiting}),
 	}
 	a.artifacts = artifacts.New(artifacts.Config{

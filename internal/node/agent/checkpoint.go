@@ -194,6 +194,9 @@ func (sv *saver) snapshot(ctx context.Context, in *instance, id string, kind typ
 }
 
 func (sv *saver) snapshotRunning(ctx context.Context, in *instance, id string, kind types.CheckpointKind) (checkpoint.Manifest, error) {
+	if err := sv.guests.checkGPUsIdle(ctx, in, kind); err != nil {
+		return checkpoint.Manifest{}, err
+	}
 	release, err := sv.guests.admitSave(in, kind, pressure.Write, "")
 	defer release()
 	if err != nil {

@@ -159,6 +159,8 @@ type Deps struct {
 	Bucket transfer.Bucket
 	// Sentries has the binaries of the gVisor versions that checkpoints need. It is nil if the engine needs none.
 	Sentries sentries
+	// GPUs may be nil if the journal has none.
+	GPUs gpuHost
 	// VMs are shut down in an evacuation. It may be nil.
 	VMs vms
 	// Dial connects to guests. Default: a net.Dialer.

@@ -113,8 +113,8 @@ func (mv *mover) depart(ctx context.Context, in *instance, w departSpec) error {
 		return mv.departPaused(ctx, in, w)
 	case r.State != types.StateRunning || !in.alive():
 		return in.stateError(&r)
-	case !r.Engine.SavesMemory():
-		return errdefs.Unsupportedf("sandbox %s cannot move while it runs, because the engine %s cannot save memory: pause it with --files first", in.id, r.Engine)
+	case r.CheckLiveMove() != nil:
+		return errdefs.Unsupportedf("%v", r.CheckLiveMove())
 	case !slices.Contains(mv.guests.engine.Caps().Capabilities, "save_memory"):
 		return errdefs.Unsupportedf("sandbox %s cannot move while it runs: engine %s cannot save memory", in.id, mv.guests.engine.Caps().Name)
 	}

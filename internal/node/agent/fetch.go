@@ -99,7 +99,7 @@ func (a *Agent) fetchCheckpoint(ctx context.Context, req *agentv1.FetchRequest, 
 
 // warmFor starts a warm pool if the request specifies one.
 func (a *Agent) warmFor(req *agentv1.FetchRequest, k poolKey, from checkpoint.Manifest) {
-	if req.GetWarm() == nil || k.Size.MilliCPU <= 0 || k.Size.MemoryBytes <= 0 || k.Size.DiskBytes <= 0 {
+	if req.GetWarm() == nil || k.Size.MilliCPU <= 0 || k.Size.MemoryBytes <= 0 || k.Size.DiskBytes <= 0 || k.Size.GPUs > 0 {
 		return
 	}
 	a.pools.demand(&createSpec{template: types.TemplateID(req.GetTemplateId()), pool: k, from: from})

@@ -169,6 +169,7 @@ func (c *collector) Collect(ch chan<- prometheus.Metric) {
 		send(d, float64(r.MilliCPU)/1000, "cpu_cores")
 		send(d, float64(r.MemoryBytes), "memory_bytes")
 		send(d, float64(r.DiskBytes), "disk_bytes")
+		send(d, float64(r.GPUs), "gpus")
 	}
 	resources(descAllocated, l.Allocated.Resources)
 	resources(descCapacity, l.Capacity)

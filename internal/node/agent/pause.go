@@ -71,7 +71,7 @@ func (a *Agent) Pause(ctx context.Context, req *agentv1.PauseRequest) (*agentv1.
 
 // pause pauses a running sandbox. The caller cannot cancel it. After an error the sandbox is running, or will be once the reconcile loop
 // has thawed it. With a temporary cause, the server resumes it. A pause that no user has requested saves files if the engine cannot save
-// memory. The reason may be empty.
+// memory, or while a GPU is in use. The reason may be empty.
 //
 // The guest is authoritative until the journal records the pause: on failure, the checkpoint is deleted and then the guest is thawed.
 // Afterwards the checkpoint is authoritative, and the guest is stopped.
@@ -88,6 +88,11 @@ func (sv *saver) pause(ctx context.Context, in *instance, kind types.CheckpointK
 	}
 	if !e.SavesMemory() && reason != "" {
 		reason = e.FilesOnly(reason)
+	}
+	if err := sv.guests.checkGPUsIdle(ctx, in, kind); err != nil && cause == types.CauseRequest {
+		return fmt.Errorf("sandbox %s was not paused: %w", in.id, err)
+	} else if err != nil {
+		kind, reason = types.CheckpointFiles, gpuFilesOnly(reason)
 	}
 	release, err := sv.guests.admitSave(in, kind, pressure.Pause, cause)
 	defer release()
@@ -172,6 +177,9 @@ func (sv *saver) stopGuest(ctx context.Context, in *instance) error {
 	in.nextIncarnation()
 	in.closeConns()
 	err := sv.guests.halt(ctx, in)
+	if err == nil {
+		err = sv.guests.releaseGPUs(ctx, in)
+	}
 	in.setNeedsCleanup(err != nil)
 	return err
 }
@@ -281,7 +289,7 @@ func (in *instance) reopen() {
 func (in *instance) needsCleanup() bool {
 	in.mu.Lock()
 	defer in.mu.Unlock()
-	return in.dirty
+	return in.dirty || in.rec.KeepsGPUs()
 }
 
 // setNeedsCleanup sets the value that needsCleanup reports.

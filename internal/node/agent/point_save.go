@@ -152,7 +152,11 @@ func (sv *saver) replacePoint(ctx context.Context, in *instance) error {
 	if why := sv.disk.PressureOn(in.record().Project); why != "" {
 		return errdefs.Exhaustedf("node %s is low on disk space: %s", sv.cfg.Name, why)
 	}
-	release, err := sv.guests.admitSave(in, in.record().Engine.BestCheckpoint(), pressure.Write, "")
+	kind := in.record().Engine.BestCheckpoint()
+	if sv.guests.checkGPUsIdle(ctx, in, kind) != nil {
+		kind = types.CheckpointFiles
+	}
+	release, err := sv.guests.admitSave(in, kind, pressure.Write, "")
 	defer release()
 	if err != nil {
 		return err
@@ -163,7 +167,7 @@ func (sv *saver) replacePoint(ctx context.Context, in *instance) error {
 	defer done()
 	limited, cancel := context.WithTimeout(saving, in.saveTimeout(sv.cfg.PauseTimeout))
 	defer cancel()
-	m, err := sv.saveCheckpoint(limited, in, id, engine.SaveSpec{Kind: engine.SaveKind(in.record().Engine.BestCheckpoint())})
+	m, err := sv.saveCheckpoint(limited, in, id, engine.SaveSpec{Kind: engine.SaveKind(kind)})
 	if err != nil && saving.Err() != nil {
 		return errors.Join(errInterrupted, err)
 	}

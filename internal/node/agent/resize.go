@@ -48,6 +48,9 @@ func (sv *saver) checkResize(ctx context.Context, in *instance, size types.Resou
 	case r.Guarded && !permitted:
 		return errGuarded(&r)
 	}
+	if err := sv.guests.checkGPUs(ctx, &r, size); err != nil {
+		return err
+	}
 	if why := sv.journal.Shortfall(size, freed); why != "" {
 		return errdefs.Exhaustedf("its node lacks capacity: %s", why)
 	}
@@ -136,5 +139,9 @@ func (sv *saver) putSize(ctx context.Context, in *instance, size types.Resources
 }
 
 func sizeText(size types.Resources) string {
-	return fmt.Sprintf("%g CPUs, %s of memory and %s of disk", float64(size.MilliCPU)/1000, types.FormatBytes(size.MemoryBytes), types.FormatBytes(size.DiskBytes))
+	gpus := ""
+	if size.GPUs > 0 {
+		gpus = fmt.Sprintf("%d GPUs, ", size.GPUs)
+	}
+	return fmt.Sprintf("%g CPUs, %s%s of memory and %s of disk", float64(size.MilliCPU)/1000, gpus, types.FormatBytes(size.MemoryBytes), types.FormatBytes(size.DiskBytes))
 }

@@ -34,6 +34,8 @@ type resumeSpec struct {
 	allowDamaged bool
 	// pauseAgain is the record's PauseAgain.
 	pauseAgain types.CheckpointKind
+	// loss, if set, is why the node boots the sandbox although its memory was saved.
+	loss error
 }
 
 // Resume resumes a paused sandbox, or sets the timeout of a running one. Concurrent calls for one sandbox restore it once.
@@ -167,6 +169,9 @@ func (sv *saver) finishResume(ctx context.Context, in *instance, w *resumeSpec) 
 	}
 	if w.autoPause != nil {
 		r.AutoPause = *w.autoPause
+	}
+	if w.loss != nil {
+		r.Loss = types.Loss{At: now(), Cause: types.CauseRestart, Message: "it was booted from its files: " + w.loss.Error()}
 	}
 	return sv.putRestored(ctx, in, r, "resumed")
 }

@@ -74,7 +74,7 @@ func (in *instance) observe(idleCPU float64) reconcile.SandboxState {
 	r := &in.rec
 	return reconcile.SandboxState{
 		ID: in.id, State: r.State, Busy: len(in.op) > 0, Warm: r.Warm, Ready: r.Ready, Build: r.BuildID != "",
-		AutoPause: r.AutoPause, Recoverable: r.Recoverable(), NeedsCleanup: in.dirty, Resident: in.resident != nil,
+		AutoPause: r.AutoPause, Recoverable: r.Recoverable(), NeedsCleanup: in.dirty || r.KeepsGPUs(), Resident: in.resident != nil,
 		Frozen: r.Frozen(), ExpireNow: in.expireNow, Idle: r.IdleTimeout, Open: len(in.conns) > 0 || in.isActiveLocked(idleCPU), Timeout: r.Timeout, UsedAt: in.usedAt,
 		Deadline: r.Deadline, EndAt: r.EndAt, EndedAt: r.EndedAt, RetryAt: in.retryAt, Sequence: r.Last.Sequence,
 	}

@@ -76,12 +76,15 @@ func (gs *guests) removeMount(ctx context.Context, in *instance, path string) er
 // errMountRemoved is the error of a resume from a recovery point that precedes the removal of a mount.
 var errMountRemoved = errdefs.Unavailablef("its saved processes need a mount that was removed, so it can only boot from its files")
 
-// resumeOrBoot is resumePaused, which it repeats with only the files after errMountRemoved.
+// resumeOrBoot is resumePaused, which it repeats with only the files after errMountRemoved or an upgrade of the GPU driver.
 //
 // Preconditions: the caller holds in.op.
 func (sv *saver) resumeOrBoot(ctx context.Context, in *instance, w *resumeSpec) error {
 	err := sv.resumePaused(ctx, in, w)
-	if !errors.Is(err, errMountRemoved) || in.record().State != types.StatePaused {
+	if errors.Is(err, engine.ErrDriverChanged) {
+		w.loss = engine.ErrDriverChanged
+	}
+	if !errors.Is(err, errMountRemoved) && w.loss == nil || in.record().State != types.StatePaused {
 		return err
 	}
 	w.cold = true

@@ -45,6 +45,10 @@ func (r *run) finalize(ctx context.Context) (buildResult, error) {
 	if !r.spec.hasCommands() && len(r.services) == 0 {
 		return out, nil
 	}
+	if r.spec.forGPUs {
+		r.bd.info(stepFinalize, "the build has no GPU, so each sandbox starts the template's processes when it boots")
+		return out, nil
+	}
 	if r.spec.plain() {
 		if err := r.pin(ctx, r.spec, &im); err != nil {
 			return buildResult{}, err

@@ -34,7 +34,7 @@ func (j *Journal) Admit(ctx context.Context, r Record) (admitted Record, earlier
 		if why := t.totals.shortfall(r.Resources, t.opt.MaxSandboxes); why != "" {
 			return errdefs.Exhaustedf("no capacity for sandbox %s: %s", r.ID, why)
 		}
-		return t.insert(ctx, &r)
+		return t.insert(ctx, &admitted)
 	})
 	if err != nil {
 		return Record{}, false, err
@@ -49,7 +49,7 @@ func validate(r *Record) error {
 	if r.State != types.StateCreating {
 		return errdefs.Invalidf("sandbox %s: a new record must be %s, not %q", r.ID, types.StateCreating, r.State)
 	}
-	if n := r.Resources; n.MilliCPU <= 0 || n.MemoryBytes <= 0 || n.DiskBytes < 0 {
+	if n := r.Resources; n.MilliCPU <= 0 || n.MemoryBytes <= 0 || n.DiskBytes < 0 || n.GPUs < 0 {
 		return errdefs.Invalidf("sandbox %s: resources %+v: millicores and memory must be above zero", r.ID, n)
 	}
 	return nil
@@ -59,6 +59,9 @@ func (t *tx) insert(ctx context.Context, r *Record) error {
 	if _, err := t.get(ctx, r.ID); err == nil {
 		return errdefs.Conflictf("sandbox %s exists", r.ID)
 	} else if !errors.Is(err, errdefs.ErrNotFound) {
+		return err
+	}
+	if err := t.claimGPUs(r, nil); err != nil {
 		return err
 	}
 	raw, err := json.Marshal(r)
@@ -108,6 +111,9 @@ func (l *Totals) ReusableBy(r *Record, size types.Resources) Amount {
 	if size.MemoryBytes > r.Resources.MemoryBytes {
 		kept.Resources.MemoryBytes = 0
 	}
+	if size.GPUs > r.Resources.GPUs {
+		kept.Resources.GPUs = 0
+	}
 	return kept.add(r.Resources)
 }
 
@@ -131,6 +137,9 @@ func (l *Totals) shortfall(request types.Resources, limit int) string {
 	lack("memory", request.MemoryBytes, used.MemoryBytes, l.Capacity.MemoryBytes, types.FormatBytes)
 	lack("CPU", request.MilliCPU, used.MilliCPU, l.Capacity.MilliCPU, showCores)
 	lack("disk", request.DiskBytes, used.DiskBytes, l.Capacity.DiskBytes, types.FormatBytes)
+	if free := max(0, l.Capacity.GPUs-used.GPUs); request.GPUs > free {
+		why = append(why, fmt.Sprintf("GPUs: %d requested, %d of %d free", request.GPUs, free, l.Capacity.GPUs))
+	}
 	if request.DiskBytes > l.Capacity.DiskBytes {
 		why = append(why, "only the space above reserved-disk counts: free disk space, or lower that setting")
 	}

@@ -23,6 +23,8 @@ import (
 type Options struct {
 	// Capacity is the total that all sandboxes may allocate.
 	Capacity types.Resources
+	// GPUs has the PCI address of each GPU in Capacity.
+	GPUs []string
 	// MaxSandboxes limits the number of sandboxes. 0 means no limit.
 	MaxSandboxes int
 	// NodeID is the ID for a new journal, used when a node has lost its journal. If it is empty, a new ID is generated. An existing journal
@@ -131,7 +133,7 @@ func (j *Journal) identify(ctx context.Context) error {
 
 // sum computes the totals from the records. They are never stored, so they cannot drift.
 func (j *Journal) sum(ctx context.Context) error {
-	l := &Totals{Capacity: j.opt.Capacity, MaxKept: j.opt.Capacity, Version: time.Now().UnixNano()} // above that of an earlier process
+	l := &Totals{Capacity: j.opt.Capacity, MaxKept: j.opt.Capacity, GPUs: j.opt.GPUs, Version: time.Now().UnixNano()} // above that of an earlier process
 	var ack string
 	err := j.conn.QueryRowContext(ctx, "SELECT value FROM meta WHERE key = 'acknowledged'").Scan(&ack)
 	if err != nil && !errors.Is(err, sql.ErrNoRows) {
@@ -178,6 +180,7 @@ func (l *Totals) count(r *Record, sign int) {
 	if r.State.Ended() {
 		return
 	}
+	l.countGPUs(r, sign > 0)
 	held := r.Held()
 	l.Allocated = change(l.Allocated, held)
 	if !r.Inactive() && !r.Warm {

@@ -61,6 +61,8 @@ type Record struct {
 	BuildID string `json:"build_id,omitempty"`
 	// IdempotencyKey is the key of the create request, if it had one.
 	IdempotencyKey string `json:"idempotency_key,omitempty"`
+	// GPUs has the PCI addresses of those that the sandbox has claimed. The journal sets it.
+	GPUs []string `json:"gpu_addresses,omitempty"`
 	// Network is how the host reaches the sandbox. It is zero until the sandbox has a network.
 	Network Network `json:"network,omitzero"`
 	// Resolvers are the DNS servers that the guest last received. It is empty if they are unknown.
@@ -143,14 +145,15 @@ func (r *Record) Inactive() bool {
 	}
 }
 
-// Held returns the resources allocated to a sandbox. A paused one has only the disk space of its checkpoint. A migrating one has its
-// resources allocated on both nodes, so that it can continue on either.
+// Held returns the resources allocated to a sandbox. A paused one has only the disk space of its checkpoint, once it has released its GPUs.
+// A migrating one has its resources allocated on both nodes, so that it can continue on either.
 func (r *Record) Held() types.Resources {
 	kept := types.Resources{DiskBytes: r.PausedBytes}
 	switch {
 	case r.State.Ended():
 		return types.Resources{}
 	case r.Inactive():
+		kept.GPUs = int64(len(r.GPUs))
 		return kept
 	}
 	return r.Resources.Add(kept)
@@ -225,4 +228,7 @@ type Totals struct {
 	// Admissions counts the allocations for reservations, and Reservations has the IDs of the latest.
 	Admissions   int64
 	Reservations []uint64
+	// GPUs is that of the Options, and ClaimedGPUs has a bit for each.
+	GPUs        []string
+	ClaimedGPUs uint64
 }

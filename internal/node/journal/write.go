@@ -207,9 +207,7 @@ func (j *Journal) Readmit(ctx context.Context, r Record) (Record, error) {
 			return err
 		}
 		old.State, r.Last = types.StatePaused, old.Last
-		t.totals.count(&old, -1)
-		t.totals.count(&r, 1)
-		return t.put(ctx, &r)
+		return t.replace(ctx, &old, &r)
 	})
 	return r, err
 }
@@ -227,9 +225,7 @@ func (j *Journal) Rollback(ctx context.Context, r Record) (Record, error) {
 			return errdefs.Conflictf("sandbox %s is %s, not %s", r.ID, old.State, types.StatePausing)
 		}
 		r.Last = old.Last
-		t.totals.count(&old, -1)
-		t.totals.count(&r, 1)
-		return t.put(ctx, &r)
+		return t.replace(ctx, &old, &r)
 	})
 	return r, err
 }
@@ -260,11 +256,19 @@ func (j *Journal) put(ctx context.Context, r Record, durable bool, changes []Cha
 				return err
 			}
 		}
-		t.totals.count(&old, -1)
-		t.totals.count(&r, 1)
-		return t.put(ctx, &r)
+		return t.replace(ctx, &old, &r)
 	})
 	return r, err
+}
+
+// replace stores r in place of old, and updates the totals.
+func (t *tx) replace(ctx context.Context, old, r *Record) error {
+	t.totals.count(old, -1)
+	if err := t.claimGPUs(r, old.GPUs); err != nil {
+		return err
+	}
+	t.totals.count(r, 1)
+	return t.put(ctx, r)
 }
 
 // checkTransition checks that next may replace old.

@@ -64,12 +64,12 @@ func Intern(s string) string { return unique.Make(s).Value() }
 
 // ResourcesFromWire decodes resources. nil gives the zero value.
 func ResourcesFromWire(w *agentv1.Resources) types.Resources {
-	return types.Resources{MilliCPU: w.GetMilliCpu(), MemoryBytes: w.GetMemoryBytes(), DiskBytes: w.GetDiskBytes()}
+	return types.Resources{MilliCPU: w.GetMilliCpu(), MemoryBytes: w.GetMemoryBytes(), DiskBytes: w.GetDiskBytes(), GPUs: w.GetGpus(), GPUModel: w.GetGpuModel()}
 }
 
 // ResourcesToWire encodes resources.
 func ResourcesToWire(r types.Resources) *agentv1.Resources {
-	return &agentv1.Resources{MilliCpu: r.MilliCPU, MemoryBytes: r.MemoryBytes, DiskBytes: r.DiskBytes}
+	return &agentv1.Resources{MilliCpu: r.MilliCPU, MemoryBytes: r.MemoryBytes, DiskBytes: r.DiskBytes, Gpus: r.GPUs, GpuModel: r.GPUModel}
 }
 
 // TimeFromWire decodes a time. nil gives the zero time.

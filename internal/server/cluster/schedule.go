@@ -18,6 +18,8 @@ func PlacementError(d scheduler.Decision) error {
 	switch {
 	case len(d.Verdicts) == 0:
 		return errdefs.Unavailablef("no node has joined the cluster yet")
+	case d.TooLarge && d.Verdicts[0].Want.GPUs > 0:
+		return errdefs.Invalidf("no node can run a sandbox with these GPUs: %s", d.Explain(MaxExplained))
 	case d.TooLarge:
 		return errdefs.Invalidf("no node is large enough: %s", d.Explain(MaxExplained))
 	}

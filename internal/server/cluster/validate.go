@@ -108,11 +108,22 @@ func CheckMaximums(r types.Resources) error {
 	case r.DiskBytes > maxBytes:
 		return errdefs.Invalidf("%d bytes of disk: must be at most 1 PiB", r.DiskBytes)
 	}
-	return nil
+	return r.CheckGPUs()
 }
 
-// OrElse returns r with its zero fields taken from o.
+// OrElse returns the size that results from a request r, whose zero fields are taken from o.
 func OrElse(r, o types.Resources) types.Resources {
+	if r = Merge(r, o); r.GPUs == types.NoGPUs {
+		r.GPUs = 0
+	}
+	return r
+}
+
+// Merge is OrElse for a result that is still a request, and so retains types.NoGPUs.
+func Merge(r, o types.Resources) types.Resources {
+	if r.GPUs = cmp.Or(r.GPUs, o.GPUs); r.GPUs != types.NoGPUs {
+		r.GPUModel = cmp.Or(r.GPUModel, o.GPUModel)
+	}
 	r.MilliCPU = cmp.Or(r.MilliCPU, o.MilliCPU)
 	r.MemoryBytes = cmp.Or(r.MemoryBytes, o.MemoryBytes)
 	r.DiskBytes = cmp.Or(r.DiskBytes, o.DiskBytes)

@@ -35,9 +35,6 @@ const createRunsTable = `
 		PRIMARY KEY (sandbox, guest)
 	) WITHOUT ROWID`
 
-// addWorked adds a column that earlier versions leave at its default.
-const addWorked = "ALTER TABLE usage ADD COLUMN worked REAL NOT NULL DEFAULT 0"
-
 // prepareUsage creates the missing usage tables and columns.
 func prepareUsage(ctx context.Context, db *sql.DB) error {
 	for _, text := range []string{createUsageTable, createRunsTable} {
@@ -45,18 +42,23 @@ func prepareUsage(ctx context.Context, db *sql.DB) error {
 			return err
 		}
 	}
-	there := 0
-	err := db.QueryRowContext(ctx, "SELECT count(*) FROM pragma_table_info('usage') WHERE name = 'worked'").Scan(&there)
-	if err == nil && there == 0 {
-		_, err = db.ExecContext(ctx, addWorked)
+	for _, column := range []string{"worked", "gpu"} { // earlier versions leave them at their default
+		there := 0
+		err := db.QueryRowContext(ctx, "SELECT count(*) FROM pragma_table_info('usage') WHERE name = ?", column).Scan(&there)
+		if err == nil && there == 0 {
+			_, err = db.ExecContext(ctx, "ALTER TABLE usage ADD COLUMN "+column+" REAL NOT NULL DEFAULT 0")
+		}
+		if err != nil {
+			return err
+		}
 	}
-	return err
+	return nil
 }
 
-const addUsage = `INSERT INTO usage (span, since, project, sandboxes, cpu, memory, disk, made, most, worked) VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?)
+const addUsage = `INSERT INTO usage (span, since, project, sandboxes, cpu, memory, disk, made, most, worked, gpu) VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?)
 	ON CONFLICT DO UPDATE SET sandboxes = sandboxes + excluded.sandboxes, cpu = cpu + excluded.cpu, memory = memory + excluded.memory,
 	disk = disk + excluded.disk, made = made + excluded.made, most = max(most, excluded.most),
-	worked = worked + excluded.worked`
+	worked = worked + excluded.worked, gpu = gpu + excluded.gpu`
 
 // usageRetention maps each bucket size to its retention.
 func usageRetention() map[time.Duration]time.Duration {
@@ -104,7 +106,7 @@ func insertUsage(ctx context.Context, tx *sql.Tx, news types.UsageBatch) error {
 	for span := range usageRetention() {
 		for i := range all {
 			u := &all[i]
-			_, err := tx.ExecContext(ctx, addUsage, int64(span.Seconds()), u.Since.Truncate(span).Unix(), string(u.Project), u.Sandboxes, u.CPU, u.Memory, u.Disk, u.Made, u.Most, u.Worked)
+			_, err := tx.ExecContext(ctx, addUsage, int64(span.Seconds()), u.Since.Truncate(span).Unix(), string(u.Project), u.Sandboxes, u.CPU, u.Memory, u.Disk, u.Made, u.Most, u.Worked, u.GPU)
 			if err != nil {
 				return fmt.Errorf("add usage: %w", err)
 			}
@@ -115,7 +117,7 @@ func insertUsage(ctx context.Context, tx *sql.Tx, news types.UsageBatch) error {
 
 // Usage returns the usage buckets that match q.
 func (h *History) Usage(ctx context.Context, q types.UsageQuery) ([]types.Usage, error) {
-	text := "SELECT since, project, sandboxes, cpu, memory, disk, made, most, worked FROM usage WHERE span = ? AND since >= ? AND since < ?"
+	text := "SELECT since, project, sandboxes, cpu, memory, disk, made, most, worked, gpu FROM usage WHERE span = ? AND since >= ? AND since < ?"
 	args := []any{int64(q.Span.Seconds()), q.Since.Unix(), q.Until.Unix()}
 	if q.Scope.SingleProject() {
 		text += " AND project = ?"
@@ -131,7 +133,7 @@ func (h *History) Usage(ctx context.Context, q types.UsageQuery) ([]types.Usage,
 		var u types.Usage
 		var since int64
 		var project string
-		if err := rows.Scan(&since, &project, &u.Sandboxes, &u.CPU, &u.Memory, &u.Disk, &u.Made, &u.Most, &u.Worked); err != nil {
+		if err := rows.Scan(&since, &project, &u.Sandboxes, &u.CPU, &u.Memory, &u.Disk, &u.Made, &u.Most, &u.Worked, &u.GPU); err != nil {
 			return nil, fmt.Errorf("read usage: %w", err)
 		}
 		u.Since, u.Project = time.Unix(since, 0).UTC(), types.Project(project)

@@ -172,8 +172,8 @@ func (mg *Migrator) planMove(ctx context.Context, id types.SandboxID, spec moveS
 	if err := mg.checkMovable(&box); err != nil {
 		return nil, err
 	}
-	if box.State == types.StateRunning && !box.Engine.SavesMemory() { // see MoveGroup
-		return nil, errdefs.Conflictf("sandbox %s cannot move while it runs, because the engine %s cannot save memory: pause it with --files first", id, box.Engine)
+	if err := box.CheckLiveMove(); err != nil && box.State == types.StateRunning { // see MoveGroup
+		return nil, err
 	}
 	v, anchored := mg.volumes.Anchor(&box)
 	if single := mg.volumes.SingleNode(&box); box.State == types.StateRunning && len(single) > 0 { // see MoveGroup
@@ -234,7 +234,7 @@ func (mg *Migrator) moveRequest(ctx context.Context, box *types.Sandbox, resumin
 			ask.MadeOn = r.MadeOn // the node may have changed since the pause
 		}
 	}
-	ask.MadeOn = ask.MadeOn.WithRules(box.Egress).WithMounts(box.Volumes)
+	ask.MadeOn = ask.MadeOn.WithRules(box.Egress).WithMounts(box.Volumes).WithGPUs(box.Resources)
 	if err := mg.volumes.RestrictMove(ctx, box, &ask); err != nil {
 		return ask, tiedIfConflict(err)
 	}

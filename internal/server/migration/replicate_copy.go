@@ -110,8 +110,8 @@ func (p *copyPlan) holderTest(box *types.Sandbox, home *nodeView, r types.Replic
 // restoreRequirements returns the requirements for restoring a sandbox that was paused on a node. Its files need the gVisor version that wrote them, or
 // a newer one.
 func restoreRequirements(box *types.Sandbox, on *types.Compatibility) *types.Compatibility {
-	if on == nil || box.PausedKind != types.CheckpointFiles {
-		return on.For(box).WithRules(box.Egress).WithMounts(box.Volumes)
+	if on != nil && box.PausedKind == types.CheckpointFiles {
+		on = on.ForBoot()
 	}
-	return on.ForBoot().For(box).WithRules(box.Egress).WithMounts(box.Volumes)
+	return on.For(box).WithRules(box.Egress).WithMounts(box.Volumes).WithGPUs(box.Resources)
 }

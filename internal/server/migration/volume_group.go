@@ -24,7 +24,7 @@ var ErrTiedToVolume = errors.New("a volume ties the sandbox to its node")
 var ErrDisturbed = errors.New("the failed move paused sandboxes")
 
 // Group is a set of single-node volumes with the sandboxes on one node that mount them. They can only move together, and only
-// while they are paused. A sandbox whose engine cannot save memory forms a group even without volumes.
+// while they are paused. A sandbox that cannot move while it runs forms a group even without volumes.
 type Group struct {
 	Node      types.NodeID
 	Sandboxes []types.Sandbox
@@ -36,7 +36,7 @@ func (mg *Migrator) Groups(node types.NodeID, ids []types.SandboxID) (groups []G
 	for _, id := range ids {
 		box, _ := mg.cluster.Index.Get(id) // one that has just ended has no volumes
 		g := Group{Node: node, Sandboxes: []types.Sandbox{box}, Volumes: mg.volumes.SingleNode(&box)}
-		if box.State.Ended() || len(g.Volumes) == 0 && (box.Engine.SavesMemory() || box.State == types.StatePaused) {
+		if box.State.Ended() || len(g.Volumes) == 0 && (box.CheckLiveMove() == nil || box.State == types.StatePaused) {
 			alone = append(alone, id)
 			continue
 		}
@@ -96,6 +96,7 @@ func (mg *Migrator) groupTargets(g *Group, asks []scheduler.Request) (targets []
 	var total types.Resources
 	for i, ask := range asks {
 		total = total.Add(ask.Resources)
+		total.GPUModel = ask.Resources.GPUModel
 		ask.Resources = total
 		d := mg.cluster.Nodes.PlaceAmong(ask, time.Now(), func(n types.Node) bool {
 			return n.ID != g.Node && (targets == nil || slices.Contains(targets, n.ID))

@@ -114,7 +114,7 @@ func nodeFromWire(w *nodev1.RegisterRequest) (types.Node, error) {
 
 // missingEngines shortens a node's reasons to one line each, because they appear in errors.
 func missingEngines(reported map[string]string) (out map[string]string) {
-	for _, name := range []string{vms.EngineName, types.EngineQEMU.NodeCapability(), types.EngineContainer.NodeCapability()} {
+	for _, name := range []string{vms.EngineName, types.EngineQEMU.NodeCapability(), types.EngineContainer.NodeCapability(), types.MissingGPU, types.MissingGVisorGPU} {
 		why := strings.FieldsFunc(reported[name], unicode.IsControl)
 		if len(why) == 0 {
 			continue

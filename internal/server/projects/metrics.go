@@ -64,6 +64,9 @@ func (c *collector) collect(out chan<- prometheus.Metric, p types.Project) {
 	send("cpu_cores", use.MilliCPU, quota.MilliCPU, 1000)
 	send("memory_bytes", use.MemoryBytes, quota.MemoryBytes, 1)
 	send("disk_bytes", use.DiskBytes, quota.DiskBytes, 1)
+	if use.GPUs+quota.GPUs > 0 {
+		send("gpus", use.GPUs, quota.GPUs, 1)
+	}
 	if quota.CreatesPerMinute > 0 {
 		out <- prometheus.MustNewConstMetric(c.quota, prometheus.GaugeValue, float64(quota.CreatesPerMinute), p.String(), "creates_per_minute")
 	}

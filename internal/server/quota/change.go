@@ -7,13 +7,14 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/types"
 )
 
-// Change is a partial update of a quota. A nil field is unchanged, and 0 removes the limit.
+// Change is a partial update of a quota. A nil field is unchanged, and 0 removes the limit, or a project's GPUs.
 type Change struct {
 	Sandboxes        *int64
 	MilliCPU         *int64
 	MemoryBytes      *int64
 	DiskBytes        *int64
 	CreatesPerMinute *int64
+	GPUs             *int64
 }
 
 // maxCreatesPerMinute limits memory use, because the time of each create is stored.
@@ -34,6 +35,7 @@ func (c Change) Apply(q *types.Quota) error {
 		{"memory_bytes", c.MemoryBytes, &q.MemoryBytes},
 		{"disk_bytes", c.DiskBytes, &q.DiskBytes},
 		{"creates_per_minute", c.CreatesPerMinute, &q.CreatesPerMinute},
+		{"gpus", c.GPUs, &q.GPUs},
 	} {
 		switch {
 		case part.to == nil:

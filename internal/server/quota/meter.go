@@ -23,6 +23,7 @@ func (m *meter) add(use types.QuotaUse, d time.Duration) {
 	m.sum.Sandboxes += float64(use.Sandboxes) * d.Seconds()
 	m.sum.CPU += float64(use.MilliCPU) / 1000 * d.Seconds()
 	m.sum.Memory += float64(use.MemoryBytes) * d.Seconds()
+	m.sum.GPU += float64(use.GPUs) * d.Seconds()
 	m.sum.Disk += float64(use.DiskBytes) * d.Seconds()
 }
 

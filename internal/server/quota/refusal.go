@@ -11,6 +11,9 @@ import (
 
 // check returns an error if used plus want exceeds the quota. It ignores resources that the request does not increase.
 func check(whose string, q types.Quota, used, want types.QuotaUse) error {
+	if want.GPUs > 0 && q.GPUs == 0 && strings.HasPrefix(whose, "project ") { // a user's quota only narrows it
+		return errNoGrant(whose)
+	}
 	for _, part := range []struct {
 		limit, used, want int64
 		what, flag        string
@@ -20,6 +23,7 @@ func check(whose string, q types.Quota, used, want types.QuotaUse) error {
 		{q.MilliCPU, used.MilliCPU, want.MilliCPU, "CPUs", "cpus", formatCPUs},
 		{q.MemoryBytes, used.MemoryBytes, want.MemoryBytes, "memory", "memory", types.FormatBytes},
 		{q.DiskBytes, used.DiskBytes, want.DiskBytes, "disk", "disk", types.FormatBytes},
+		{q.GPUs, used.GPUs, want.GPUs, "GPUs", "gpus", count},
 	} {
 		if part.limit == 0 || part.want <= 0 || part.used <= part.limit-part.want { // a sum could overflow
 			continue
@@ -37,6 +41,18 @@ func check(whose string, q types.Quota, used, want types.QuotaUse) error {
 		return errdefs.WithRetryAfter(time.Second, err)
 	}
 	return nil
+}
+
+// CheckGrant returns ErrDenied if a project may use no GPU.
+func (b *Tracker) CheckGrant(p types.Project) error {
+	if q, _ := b.Of(p); q.GPUs == 0 {
+		return errNoGrant("project " + p.String())
+	}
+	return nil
+}
+
+func errNoGrant(whose string) error {
+	return errdefs.Deniedf("%s has no GPUs: ask a cluster administrator to grant some (%s)", whose, setting(whose, "gpus"))
 }
 
 // checkAll checks the quota of each account. It requires the tracker's mu.

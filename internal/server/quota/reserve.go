@@ -15,7 +15,7 @@ type reserve struct {
 
 func (r reserve) use() types.QuotaUse {
 	return types.QuotaUse{Sandboxes: r.free, Resources: types.Resources{
-		MilliCPU: r.size.MilliCPU * r.free, MemoryBytes: r.size.MemoryBytes * r.free, DiskBytes: r.size.DiskBytes * r.free,
+		MilliCPU: r.size.MilliCPU * r.free, MemoryBytes: r.size.MemoryBytes * r.free, DiskBytes: r.size.DiskBytes * r.free, GPUs: r.size.GPUs * r.free,
 	}}
 }
 

@@ -78,7 +78,7 @@ func (h sandboxUsage) use() types.QuotaUse {
 }
 
 func larger(a, b types.Resources) types.Resources {
-	return types.Resources{MilliCPU: max(a.MilliCPU, b.MilliCPU), MemoryBytes: max(a.MemoryBytes, b.MemoryBytes), DiskBytes: max(a.DiskBytes, b.DiskBytes)}
+	return types.Resources{MilliCPU: max(a.MilliCPU, b.MilliCPU), MemoryBytes: max(a.MemoryBytes, b.MemoryBytes), DiskBytes: max(a.DiskBytes, b.DiskBytes), GPUs: max(a.GPUs, b.GPUs)}
 }
 
 // indexed returns the usage according to the index, without reservations.

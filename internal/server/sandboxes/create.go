@@ -163,7 +163,7 @@ func (c *Manager) prepare(ctx context.Context, req *CreateRequest) (createSpec, 
 	}
 	msg.Metadata = c.withCommandText(types.ScopeOf(ctx).Project(), types.StampOwner(ctx, msg.GetMetadata()))
 	ask, err := schedulingRequest(template, build, msg)
-	if err != nil {
+	if err = cmp.Or(err, c.checkGPUs(&ask)); err != nil {
 		return createSpec{}, err
 	}
 	vols, err := c.volumes.Reserve(ctx, resolved.Volumes)
@@ -197,6 +197,17 @@ func (c *Manager) resolveTemplate(ctx context.Context, req *CreateRequest) (type
 	return c.templates.ResolveOrInstall(ctx, req.Template)
 }
 
+// checkGPUs rejects a request for GPUs that no node has, and then one without a grant. Free capacity would help neither.
+func (c *Manager) checkGPUs(ask *scheduler.Request) error {
+	if ask.Resources.GPUs == 0 {
+		return nil
+	}
+	if d := c.cluster.Nodes.PlaceAmong(*ask, time.Now(), func(types.Node) bool { return true }); d.TooLarge {
+		return cluster.PlacementError(d)
+	}
+	return c.cluster.Quotas.CheckGrant(ask.Project)
+}
+
 // createQuota returns the quota request for a new sandbox.
 func createQuota(msg *agentv1.CreateRequest) quota.Request {
 	return quota.Request{
@@ -214,7 +225,7 @@ func (c *Manager) recordPlacement(o *createSpec, box *types.Sandbox) {
 // Errors: ErrInvalid for malformed scheduling metadata.
 func schedulingRequest(t types.Template, b types.Build, msg *agentv1.CreateRequest) (scheduler.Request, error) {
 	req := scheduler.Request{Project: types.Project(msg.GetProject()), Resources: wire.ResourcesFromWire(msg.GetResources()), Image: b.ImageDigest, Key: string(t.ID)}
-	if b.Engine != types.Engine(msg.GetEngine()) { // it boots the image
+	if b.Engine != types.Engine(msg.GetEngine()) || bootsForGPUs(&t, &b, req.Resources) { // it boots the image
 		b.Checkpoint, b.MadeOn = "", nil
 	}
 	if b.Checkpoint != "" {
@@ -281,15 +292,19 @@ func (c *Manager) createMessage(p types.Project, t types.Template, b types.Build
 	if err := checkMaxSize(templates.NameFor(t, req.Template), &b, req.Resources, own); err != nil {
 		return nil, err
 	}
+	boots := bootsForGPUs(&t, &b, want)
+	if boots {
+		b.Checkpoint = ""
+	}
 	engine, err := c.engineOf(p, &t, &b, &req)
-	if err != nil {
+	if err = cmp.Or(err, engine.CheckGPUs(want)); err != nil {
 		return nil, err
 	}
 	msg := &agentv1.CreateRequest{
 		Project: string(p), Engine: string(engine), TemplateId: string(t.ID), TemplateName: templates.NameFor(t, req.Template), ImageDigest: b.ImageDigest,
 		Resources: wire.ResourcesToWire(want), Metadata: withSeat(req.Metadata, req.Seat), Env: req.Env, Timeout: wire.TimeoutToWire(req.Timeout),
 		Secure: req.Secure || b.Secure, AllowInternet: req.AllowInternet && req.Egress == nil, IdempotencyKey: req.IdempotencyKey,
-		CustomSize: want != own, Guest: wire.GuestToWire(guestOf(&b, engine, req.Env)), AutoPause: req.AutoPause,
+		CustomSize: want != own, Guest: wire.GuestToWire(guestOf(&b, engine, req.Env, boots)), AutoPause: req.AutoPause,
 		AutoResume: req.AutoResume, IdleTimeout: req.IdleTimeout || t.IdleTimeout, Ports: wire.PortsToWire(req.Ports),
 		OwnToken: c.ownTokens(), Egress: wire.EgressToWire(req.Egress),
 	}

@@ -44,12 +44,17 @@ func checkRemoteVolume(engine types.Engine, name string) error {
 		engine, name, types.EngineGVisor)
 }
 
+// bootsForGPUs reports whether a sandbox of that size starts its template's processes itself. Those of a build have had no GPU.
+func bootsForGPUs(t *types.Template, b *types.Build, size types.Resources) bool {
+	return t.Kind != types.TemplateSnapshot && (size.GPUs > 0 || b.Resources.GPUs > 0)
+}
+
 // guestOf returns the settings of a new sandbox. They include the template's start command if the sandbox gets no running one from the
 // build's checkpoint, or has opted in to it.
-func guestOf(b *types.Build, engine types.Engine, env map[string]string) types.GuestSettings {
+func guestOf(b *types.Build, engine types.Engine, env map[string]string, boots bool) types.GuestSettings {
 	g := b.Guest
 	optedIn := cmp.Or(env[recipe.StartOnBootVariable], g.Env[recipe.StartOnBootVariable]) == "on"
-	if b.StartCommand+b.ReadyCommand != "" && (b.Engine != engine || !engine.SavesMemory() || optedIn) {
+	if b.StartCommand+b.ReadyCommand != "" && (b.Engine != engine || !engine.SavesMemory() || boots || optedIn) {
 		g.Startup = &types.Startup{Command: b.StartCommand, Ready: b.ReadyCommand, Guest: *cmp.Or(b.StartGuest, &b.Guest)}
 	}
 	return g

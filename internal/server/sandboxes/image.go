@@ -53,7 +53,7 @@ func applyMetadata(req *CreateRequest) error {
 		}
 	}
 	size, err := parseSize(req.Metadata[keySize])
-	req.Resources = cluster.OrElse(req.Resources, size)
+	req.Resources = cluster.Merge(req.Resources, size)
 	return err
 }
 
@@ -65,35 +65,45 @@ func wantsImageUser(metadata map[string]string, byDefault bool) (bool, error) {
 	return on, nil
 }
 
-// parseSize parses a size's name, or a list such as "cpu=2,memory=4GiB,disk=20GiB". Omitted resources are 0.
+// parseSize parses a size's name, or a list such as "cpu=2,memory=4GiB,disk=20GiB,gpu=1,gpu-model=h100". Omitted resources are 0.
 func parseSize(text string) (r types.Resources, err error) {
 	named := map[string]string{"xs": "cpu=1,memory=1g", "sm": "cpu=1,memory=2g", "md": "cpu=2,memory=4g", "lg": "cpu=4,memory=8g", "xl": "cpu=8,memory=16g"}
 	list := strings.ToLower(strings.TrimSpace(text))
 	if list == "" {
 		return r, nil
 	}
-	fields := map[string]*int64{"cpu": &r.MilliCPU, "memory": &r.MemoryBytes, "disk": &r.DiskBytes}
+	fields := map[string]*int64{"cpu": &r.MilliCPU, "memory": &r.MemoryBytes, "disk": &r.DiskBytes, "gpu": &r.GPUs, "gpus": &r.GPUs}
 	for part := range strings.SplitSeq(cmp.Or(named[list], list), ",") {
 		name, value, _ := strings.Cut(strings.TrimSpace(part), "=")
+		if name == "gpu-model" && r.GPUModel == "" && value != "" {
+			r.GPUModel = value
+			continue
+		}
 		field, n := fields[name], parseAmount(name, value)
-		if field == nil || *field != 0 || n <= 0 {
-			return types.Resources{}, errdefs.Invalidf("metadata %s=%.80q: expected xs, sm, md, lg, xl, or a list such as cpu=2,memory=4GiB,disk=20GiB", keySize, text)
+		if field == nil || *field != 0 || n == 0 {
+			return types.Resources{}, errdefs.Invalidf("metadata %s=%.80q: expected xs, sm, md, lg, xl, or a list such as cpu=2,memory=4GiB,disk=20GiB,gpu=1,gpu-model=h100", keySize, text)
 		}
 		*field = n
 	}
 	return r, nil
 }
 
-// parseAmount returns thousandths of a CPU, or bytes. The result for invalid text is not positive.
+// parseAmount returns thousandths of a CPU, GPUs, or bytes. The result for invalid text is 0.
 func parseAmount(resource, text string) int64 {
-	if resource == "cpu" {
+	switch resource {
+	case "cpu":
 		if n, err := strconv.ParseFloat(text, 64); err == nil && n > 0 && n < math.MaxInt32 {
 			return int64(math.Round(n * 1000))
 		}
 		return 0
+	case "gpu", "gpus":
+		if n, err := strconv.ParseUint(text, 10, 31); err == nil {
+			return cmp.Or(int64(n), types.NoGPUs)
+		}
+		return 0
 	}
 	n, _ := units.RAMInBytes(strings.TrimSuffix(text, "i")) // -1 after an error
-	return n
+	return max(0, n)
 }
 
 // resolveImage returns the build for an image name, with the settings that this request's sandbox gets.

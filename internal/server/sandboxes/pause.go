@@ -47,7 +47,7 @@ func (c *Manager) PauseFor(ctx context.Context, id types.SandboxID, cause types.
 		return types.Sandbox{}, err
 	}
 	req := &agentv1.PauseRequest{Id: string(id), Kind: wire.SavedKindToWire(h.Sandbox.Engine.BestCheckpoint()), Cause: string(cause)}
-	if !h.Sandbox.Engine.SavesMemory() {
+	if h.Sandbox.CheckLiveMove() != nil { // it may save only the files
 		req.Reason = reason
 	}
 	return c.pause(ctx, h, req)

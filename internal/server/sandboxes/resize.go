@@ -25,7 +25,7 @@ func (c *Manager) Resize(ctx context.Context, id types.SandboxID, size types.Res
 		return types.Sandbox{}, err
 	}
 	if size == (types.Resources{}) {
-		return types.Sandbox{}, errdefs.Invalidf("no resources were specified: set the CPUs, the memory or the disk")
+		return types.Sandbox{}, errdefs.Invalidf("no resources were specified: set the CPUs, the memory, the disk or the GPUs")
 	}
 	if err := c.checkResize(ctx, &h.Sandbox, size); err != nil {
 		return types.Sandbox{}, err
@@ -85,7 +85,10 @@ func (c *Manager) rebootNow(ctx context.Context, h cluster.Handle, size types.Re
 	defer release()
 	ask := resumeQuota(&h)
 	ask.Size = cluster.OrElse(size, h.Sandbox.Resources)
-	if err := cluster.CheckResources(ask.Size); err != nil {
+	if err := cmp.Or(cluster.CheckResources(ask.Size), h.Sandbox.Engine.CheckGPUs(ask.Size)); err != nil {
+		return types.Sandbox{}, err
+	}
+	if err := c.cluster.Nodes.RecordOf(h.Sandbox.NodeID).Require(types.FeatureGPUs); err != nil && ask.Size.GPUs > 0 {
 		return types.Sandbox{}, err
 	}
 	if err := c.prepareNewGuest(ctx, &h); err != nil {

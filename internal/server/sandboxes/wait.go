@@ -147,7 +147,7 @@ func explainRefusal(err error, note string) error {
 
 func (c *Manager) laneOf(t *turn) waitqueue.Lane {
 	r := t.nodes
-	lane := waitqueue.Lane{Nodes: fmt.Sprintf("%q %q %v %v", r.Engine, r.Only, r.Selector, r.Tolerations)}
+	lane := waitqueue.Lane{Nodes: fmt.Sprintf("%q %q %v %v %t %q", r.Engine, r.Only, r.Selector, r.Tolerations, r.Resources.GPUs > 0, r.Resources.GPUModel)}
 	if limits, _ := c.cluster.Quotas.OfUser(t.quota.User); limits != (types.Quota{}) {
 		lane.User = t.quota.User
 	}

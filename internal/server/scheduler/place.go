@@ -19,7 +19,7 @@ type Decision struct {
 	Verdicts []Verdict
 	// Rejected counts the visited nodes that cannot accept the request.
 	Rejected int
-	// TooLarge means that the request exceeds the total capacity of every visited node.
+	// TooLarge means that the request exceeds the total capacity of every visited node, or needs GPUs that it lacks.
 	TooLarge bool
 	// Next is the RoundRobin position for the next request.
 	Next int
@@ -28,7 +28,7 @@ type Decision struct {
 // Place picks a random sample of the nodes that fit the request, and sorts it by score. It stops once the sample is full, so its cost does
 // not grow with the cluster. If too few nodes fit, it visits all of them, so an empty result means that no node in the snapshot fits.
 //
-// Nodes that fail a host check come last. Nodes with too many recent failures are candidates only if there are no others.
+// Nodes with GPUs that the request does not need follow the others. Nodes that fail a host check come last. Nodes with too many recent failures are candidates only if there are no others.
 func Place(s Snapshot, r Request) Decision {
 	s.Policy.Strategy = cmp.Or(r.Strategy, s.Policy.Strategy)
 	policy := rules{s.Policy.WithDefaults()}
@@ -45,9 +45,8 @@ func Place(s Snapshot, r Request) Decision {
 		if i == skip {
 			continue
 		}
-		healthy, impaired := len(c.fits), len(c.impaired)
-		c.add(policy.evaluate(&s.Nodes[i], &r))
-		if healthy == 0 && (len(c.fits) == 1 || impaired == 0 && len(c.impaired) == 1) {
+		best := c.bestTier()
+		if c.add(policy.evaluate(&s.Nodes[i], &r)); c.bestTier() < best {
 			next = i + 1
 		}
 		if len(c.fits) == policy.Sample {
@@ -73,6 +72,7 @@ type collector struct {
 	// keep limits the rejections that are explained.
 	keep     int
 	fits     []Verdict
+	withGPUs []Verdict
 	impaired []Verdict
 	broken   []Verdict
 	refused  []Verdict
@@ -80,17 +80,26 @@ type collector struct {
 	tooLarge int
 }
 
+// bestTier returns the position of the first group of candidates that is not empty.
+func (c *collector) bestTier() int {
+	return slices.IndexFunc([]int{len(c.fits), len(c.withGPUs), len(c.impaired), 1}, func(n int) bool { return n > 0 })
+}
+
 func (c *collector) add(v Verdict) {
 	if v.Rejection == Accepted {
-		if v.Problem == "" {
-			c.fits = append(c.fits, v)
-		} else if len(c.impaired) < c.policy.Sample {
-			c.impaired = append(c.impaired, v)
+		tier := &c.fits
+		if v.Problem != "" {
+			tier = &c.impaired
+		} else if v.sparesGPUs() {
+			tier = &c.withGPUs
+		}
+		if tier == &c.fits || len(*tier) < c.policy.Sample {
+			*tier = append(*tier, v)
 		}
 		return
 	}
 	c.refusals++
-	if v.Rejection == TooLarge {
+	if v.Rejection == TooLarge || v.Rejection == NoGPU {
 		c.tooLarge++
 	}
 	if v.Rejection == Failing && len(c.broken) < c.policy.Sample {
@@ -109,14 +118,14 @@ func (c *collector) addHolders(nodes []Node, r *Request) {
 	}
 	for _, i := range r.Holders {
 		v := c.policy.evaluate(&nodes[i], r)
-		if v.Rejection == Accepted && v.Problem == "" && !slices.ContainsFunc(c.fits, func(other Verdict) bool { return other.Node == v.Node }) {
+		if v.Rejection == Accepted && v.Problem == "" && !v.sparesGPUs() && !slices.ContainsFunc(c.fits, func(other Verdict) bool { return other.Node == v.Node }) {
 			c.fits = append(c.fits, v)
 		}
 	}
 }
 
 func (c *collector) decide(r *Request) Decision {
-	fits, last := append(c.rank(c.fits, r), c.rank(c.impaired, r)...), c.broken
+	fits, last := append(append(c.rank(c.fits, r), c.rank(c.withGPUs, r)...), c.rank(c.impaired, r)...), c.broken
 	if len(fits) == 0 { // a failing node is better than none
 		fits, last = c.rank(c.broken, r), nil
 		c.refusals -= len(fits)

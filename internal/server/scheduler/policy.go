@@ -152,7 +152,7 @@ func (p Policy) Check() error {
 		return errdefs.Invalidf("max_failures %v: must be 1 to %d", p.MaxFailures, maxCreating)
 	case p.FailureHalfLife < minHalfLife || p.FailureHalfLife > maxHalfLife:
 		return errdefs.Invalidf("failure_half_life %s: must be %s to %s", p.FailureHalfLife, minHalfLife, maxHalfLife)
-	case p.Reserved.MilliCPU < 0 || p.Reserved.MemoryBytes < 0 || p.Reserved.DiskBytes < 0:
+	case p.Reserved.MilliCPU < 0 || p.Reserved.MemoryBytes < 0 || p.Reserved.DiskBytes < 0 || p.Reserved.GPUs < 0:
 		return errdefs.Invalidf("reserved %+v: values must not be negative", p.Reserved)
 	}
 	for _, f := range []named{{"cpu", p.Overcommit.CPU}, {"memory", p.Overcommit.Memory}, {"disk", p.Overcommit.Disk}} {
@@ -198,6 +198,7 @@ func (p *rules) limit(capacity types.Resources) types.Resources {
 		MilliCPU:    times(capacity.MilliCPU, p.Overcommit.CPU),
 		MemoryBytes: times(capacity.MemoryBytes, p.Overcommit.Memory),
 		DiskBytes:   times(capacity.DiskBytes, p.Overcommit.Disk),
+		GPUs:        capacity.GPUs,
 	}.Sub(p.Reserved)
 }
 

@@ -1,6 +1,11 @@
 package scheduler
 
-import "github.com/cloister-dev/cloister/internal/core/types"
+import (
+	"cmp"
+	"fmt"
+
+	"github.com/cloister-dev/cloister/internal/core/types"
+)
 
 // evaluate filters a node and scores it. The filters are ordered so that the most useful reason is reported.
 func (p *rules) evaluate(n *Node, r *Request) Verdict {
@@ -20,8 +25,10 @@ func (p *rules) evaluate(n *Node, r *Request) Verdict {
 	}
 	taint, against := untolerated(n.Taints, r.Tolerations)
 	missing, lacks := r.Selector.missing(n.Labels)
-	hasImage := n.hasImage(r.Image)
+	hasImage, noGPU := n.hasImage(r.Image), n.lacksGPUs(r)
 	switch {
+	case noGPU != "":
+		v.Rejection, v.Missing = NoGPU, noGPU
 	case r.Only != "" && r.Only != n.ID, r.Except[n.ID]:
 		v.Rejection = NoVolume
 	case n.Cordoned:
@@ -53,6 +60,23 @@ func (p *rules) evaluate(n *Node, r *Request) Verdict {
 		p.score(n, r, &v, against, hasImage)
 	}
 	return v
+}
+
+// lacksGPUs explains why the node could not give a request its GPUs even if all were free, or returns "".
+func (n *Node) lacksGPUs(r *Request) string {
+	switch want := r.Resources; {
+	case want.GPUs <= 0:
+		return ""
+	case n.Capacity.GPUs == 0:
+		return "offers no GPU: " + cmp.Or(n.MissingEngines[types.MissingGPU], "its setting gpus lists none")
+	case !n.Capacity.HasGPUModel(want.GPUModel):
+		return fmt.Sprintf("has the GPU model %.200q, not %q", n.Capacity.GPUModel, want.GPUModel)
+	case want.GPUs > n.Capacity.GPUs:
+		return fmt.Sprintf("offers %d GPUs, and the sandbox needs %d", n.Capacity.GPUs, want.GPUs)
+	case r.Engine == types.EngineGVisor.NodeCapability() && n.MissingEngines[types.MissingGVisorGPU] != "":
+		return "has GPUs only for containers: " + n.MissingEngines[types.MissingGVisorGPU]
+	}
+	return ""
 }
 
 // lacksDiskFor reports whether the node's disk pressure applies to a request. The node does not charge VMs, so they get none of the reserve.
@@ -127,7 +151,7 @@ func preferred(labels map[string]string, preferences []Preference, against int) 
 // load returns the highest allocation ratio among the resources, from 0 to 1.
 func load(used, limit types.Resources) float64 {
 	return max(part(used.MilliCPU, limit.MilliCPU), part(used.MemoryBytes, limit.MemoryBytes),
-		part(used.DiskBytes, limit.DiskBytes))
+		part(used.DiskBytes, limit.DiskBytes), part(used.GPUs, limit.GPUs))
 }
 
 func part(used, limit int64) float64 {

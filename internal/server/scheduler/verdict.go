@@ -44,6 +44,8 @@ const (
 	NoVolume
 	// Dedicated means that the node serves only other projects.
 	Dedicated
+	// NoGPU means that the node lacks the GPUs even when it is empty.
+	NoGPU
 )
 
 // Verdict is the result for one node. It has numbers instead of text, so that scheduling does no formatting.
@@ -74,7 +76,7 @@ type Verdict struct {
 	Overloaded bool
 	// VMMemory means that the node's limit for VMs determines the free memory.
 	VMMemory bool
-	// Missing is the selector condition that failed, for NoLabel, or the node's reason for NoEngine.
+	// Missing is the selector condition that failed, for NoLabel, or the node's reason for NoEngine or NoGPU.
 	Missing string
 	// Engine is set for NoEngine, and Project for Dedicated.
 	Engine  string
@@ -107,6 +109,7 @@ func (v Verdict) Room() (n int64, setting string) {
 		want, free int64
 		setting    string
 	}{
+		{v.Want.GPUs, v.Free.GPUs, "gpus"},
 		{v.Want.MemoryBytes, v.Free.MemoryBytes, memory},
 		{v.Want.MilliCPU, v.Free.MilliCPU, "overcommit-cpu"},
 		{v.Want.DiskBytes, v.Free.DiskBytes, "overcommit-disk"},
@@ -117,6 +120,11 @@ func (v Verdict) Room() (n int64, setting string) {
 		}
 	}
 	return n, setting
+}
+
+// sparesGPUs reports whether the request should leave the node's CPUs and memory to sandboxes that need its GPUs.
+func (v Verdict) sparesGPUs() bool {
+	return v.Limit.GPUs > 0 && v.Want.GPUs == 0 && v.Want.MemoryBytes > 0
 }
 
 // Suitable reports whether the node accepts the request, or would with fewer sandboxes.
@@ -138,6 +146,8 @@ func (v Verdict) Reason() string {
 			return "has no container engine: " + cmp.Or(v.Missing, "choose another engine, or list a trusted project in the container-projects of a dedicated node")
 		}
 		return "cannot run QEMU: " + cmp.Or(v.Missing, "run `cloister doctor` on it for the cause")
+	case NoGPU:
+		return v.Missing
 	case NoLabel:
 		return "does not match the selector " + v.Missing
 	case TooLarge:
@@ -175,6 +185,9 @@ func (v Verdict) accepted() string {
 		text += fmt.Sprintf("; has a CPU contention of %.0f %%, so less contended nodes are preferred", 100-100/v.Slowdown)
 	case v.Overloaded:
 		text += fmt.Sprintf("; has a load average of %.1f per CPU, so less contended nodes are preferred", v.RunQueue)
+	}
+	if v.sparesGPUs() {
+		text += "; has GPUs, so nodes without any come first"
 	}
 	if v.Problem != "" {
 		text += fmt.Sprintf("; fails the host check %q, so other nodes come first", v.Problem)
@@ -226,6 +239,9 @@ func (d Decision) Explain(most int) string {
 // describeShortage describes each resource of which the request needs more than is free.
 func describeShortage(want, free, limit types.Resources) string {
 	var parts []string
+	if want.GPUs > max(0, free.GPUs) {
+		parts = append(parts, fmt.Sprintf("needs %d GPUs, %d of %d free", want.GPUs, max(0, free.GPUs), limit.GPUs))
+	}
 	if want.MilliCPU > free.MilliCPU {
 		parts = append(parts, fmt.Sprintf("needs %d millicores, %d of %d free", want.MilliCPU, max(0, free.MilliCPU), limit.MilliCPU))
 	}

@@ -189,7 +189,7 @@ func (n *Node) load() *agentv1.Load {
 }
 
 func resources(r types.Resources) *agentv1.Resources {
-	return &agentv1.Resources{MilliCpu: r.MilliCPU, MemoryBytes: r.MemoryBytes, DiskBytes: r.DiskBytes}
+	return &agentv1.Resources{MilliCpu: r.MilliCPU, MemoryBytes: r.MemoryBytes, DiskBytes: r.DiskBytes, Gpus: r.GPUs, GpuModel: r.GPUModel}
 }
 
 func endAt(from time.Time, timeout *durationpb.Duration) *timestamppb.Timestamp {
@@ -341,7 +341,7 @@ func (n *Node) drop(id string) {
 
 func amount(b *agentv1.Sandbox) types.Resources {
 	r := b.GetResources()
-	return types.Resources{MilliCPU: r.GetMilliCpu(), MemoryBytes: r.GetMemoryBytes(), DiskBytes: r.GetDiskBytes()}
+	return types.Resources{MilliCPU: r.GetMilliCpu(), MemoryBytes: r.GetMemoryBytes(), DiskBytes: r.GetDiskBytes(), GPUs: r.GetGpus(), GPUModel: r.GetGpuModel()}
 }
 
 // SetTimeout implements agent.v1.

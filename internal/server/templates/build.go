@@ -101,7 +101,7 @@ func (c *Manager) BuildTemplate(ctx context.Context, spec BuildSpec) (types.Temp
 	if err != nil {
 		return types.Template{}, types.Build{}, fmt.Errorf("template %q: %w", spec.Name, err)
 	}
-	spec.Resources = cluster.OrElse(spec.Resources, c.inheritedSize(ctx, &spec))
+	spec.Resources = cluster.Merge(spec.Resources, c.inheritedSize(ctx, &spec))
 	spec.MaxResources = cluster.OrElse(spec.MaxResources, c.inheritedLimit(ctx, &spec))
 	t, b, err := c.AnnounceBuild(ctx, spec)
 	if err == nil && spec.Engine != "" {
@@ -176,6 +176,7 @@ func (c *Manager) defaultSize(sdk bool) types.Resources {
 // small host and a later create can report the problem.
 func (c *Manager) checkSize(asked types.Resources) error {
 	size := cluster.OrElse(asked, c.cluster.Limits.DefaultResources)
+	size.GPUs, size.GPUModel = 0, "" // a build uses none, and nodes with GPUs may join later
 	if size == c.cluster.Limits.DefaultResources {
 		return nil
 	}

@@ -4868,7 +4868,7 @@ export interface components {
             registry_password?: string;
             registry_username?: string;
         };
-        /** @description Limits on concurrent usage. An absent field means no limit. */
+        /** @description Limits on concurrent usage. An absent field means no limit, except for a project's GPUs. */
         Quota: {
             /**
              * Format: int64
@@ -4880,6 +4880,11 @@ export interface components {
              * @description Writable disk of running and paused sandboxes.
              */
             disk_bytes?: number;
+            /**
+             * Format: int64
+             * @description GPUs of running sandboxes. A project has none until this is set.
+             */
+            gpus?: number;
             /**
              * Format: int64
              * @description Memory of running sandboxes.
@@ -4992,10 +4997,17 @@ export interface components {
             /** Format: date-time */
             time: string;
         };
-        /** @description An amount of CPU, memory and disk. */
+        /** @description An amount of CPU, memory, disk and GPUs. */
         Resources: {
             /** Format: int64 */
             disk_bytes: number;
+            /** @description Words of the model that a sandbox needs, such as h100. In a node's capacity, the full names. */
+            gpu_model?: string;
+            /**
+             * Format: int64
+             * @description Whole GPUs. In a request, 0 inherits the number, and -1 asks for none.
+             */
+            gpus?: number;
             /** Format: int64 */
             memory_bytes: number;
             /**
@@ -5405,12 +5417,14 @@ export interface components {
             name: string;
             password: string;
         };
-        /** @description Changes to a quota. Omitted fields are unchanged, and 0 removes a limit. */
+        /** @description Changes to a quota. Omitted fields are unchanged, and 0 removes a limit, or a project's GPUs. */
         SetQuota: {
             /** Format: int64 */
             creates_per_minute?: number;
             /** Format: int64 */
             disk_bytes?: number;
+            /** Format: int64 */
+            gpus?: number;
             /** Format: int64 */
             memory_bytes?: number;
             /** Format: int64 */
@@ -5874,6 +5888,8 @@ export interface components {
             day: string;
             /** @description Writable disk of running and paused sandboxes. */
             disk_gib_hours: number;
+            /** @description Time for which sandboxes had GPUs. */
+            gpu_hours?: number;
             /** @description Requested memory. */
             memory_gib_hours: number;
             /**
@@ -5891,6 +5907,8 @@ export interface components {
         Use: {
             /** Format: int64 */
             disk_bytes: number;
+            /** Format: int64 */
+            gpus?: number;
             /** Format: int64 */
             memory_bytes: number;
             /** Format: int64 */

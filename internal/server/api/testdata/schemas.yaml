@@ -797,12 +797,13 @@ PushTemplate:
   node: "ID of the node that pushes the image. It must have a copy. Default: any node that has one."
 
 Quota:
-  _: Limits on concurrent usage. An absent field means no limit.
+  _: Limits on concurrent usage. An absent field means no limit, except for a project's GPUs.
   sandboxes: Running sandboxes.
   milli_cpu: CPU of running sandboxes.
   memory_bytes: Memory of running sandboxes.
   disk_bytes: Writable disk of running and paused sandboxes.
   creates_per_minute: Creates and forks in any 60 seconds.
+  gpus: GPUs of running sandboxes. A project has none until this is set.
 
 RecordBackup:
   _: Where a backup was stored.
@@ -838,12 +839,16 @@ RenewCertificates:
   members: Names, IDs or ROLE/ID. Empty for all members.
 
 Resources:
-  _: An amount of CPU, memory and disk.
+  _: An amount of CPU, memory, disk and GPUs.
   milli_cpu:
     description: Thousandths of a CPU.
     x-request-maximum: 1000000000
   memory_bytes: {x-request-maximum: 1125899906842624}
   disk_bytes: {x-request-maximum: 1125899906842624}
+  gpus:
+    description: Whole GPUs. In a request, 0 inherits the number, and -1 asks for none.
+    x-request-maximum: 64
+  gpu_model: Words of the model that a sandbox needs, such as h100. In a node's capacity, the full names.
 
 Restore:
   _: How a restored server differs from its nodes.
@@ -1011,12 +1016,13 @@ SetPassword:
   password: {minLength: 12}
 
 SetQuota:
-  _: Changes to a quota. Omitted fields are unchanged, and 0 removes a limit.
+  _: Changes to a quota. Omitted fields are unchanged, and 0 removes a limit, or a project's GPUs.
   sandboxes: {minimum: 0, maximum: 9223372036854775807}
   milli_cpu: {minimum: 0, maximum: 9223372036854775807}
   memory_bytes: {minimum: 0, maximum: 9223372036854775807}
   disk_bytes: {minimum: 0, maximum: 9223372036854775807}
   creates_per_minute: {minimum: 0, maximum: 100000}
+  gpus: {minimum: 0, maximum: 9223372036854775807}
 
 SetRole:
   _: A role to assign. An empty role removes the current one.
@@ -1244,6 +1250,7 @@ Usage:
   sandbox_hours: Running time of sandboxes.
   cpu_hours: Requested CPU time.
   used_cpu_hours: Consumed CPU time.
+  gpu_hours: Time for which sandboxes had GPUs.
   memory_gib_hours: Requested memory.
   disk_gib_hours: Writable disk of running and paused sandboxes.
   created: New sandboxes and forks.

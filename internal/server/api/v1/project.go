@@ -205,5 +205,5 @@ func quotaToWire(q types.Quota) *client.Quota {
 }
 
 func useToWire(u types.QuotaUse) *client.QuotaUsage {
-	return &client.QuotaUsage{Sandboxes: u.Sandboxes, MilliCPU: u.MilliCPU, MemoryBytes: u.MemoryBytes, DiskBytes: u.DiskBytes}
+	return &client.QuotaUsage{Sandboxes: u.Sandboxes, MilliCPU: u.MilliCPU, MemoryBytes: u.MemoryBytes, DiskBytes: u.DiskBytes, GPUs: u.GPUs}
 }

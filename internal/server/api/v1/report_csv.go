@@ -60,6 +60,7 @@ func recordCells(r *client.SandboxRecord) []csvCell {
 		{"guest_commands_failed", r.Commands.Failed},
 		{"guest_commands_timed_out", r.Commands.TimedOut},
 		{"guest_commands_partial", r.Commands.Partial},
+		{"gpus", r.Resources.GPUs},
 	}
 }
 

@@ -32,7 +32,7 @@ func (h *projectHandler) listUsage(w http.ResponseWriter, r *http.Request) error
 func usageToWire(u types.Usage) client.Usage {
 	const hour, gibHour = 3600, 3600 * (1 << 30)
 	return client.Usage{
-		Day: u.Since.Format(time.DateOnly), Project: u.Project.String(), SandboxHours: u.Sandboxes / hour, CPUHours: u.CPU / hour, UsedCPUHours: u.Worked / hour,
+		Day: u.Since.Format(time.DateOnly), Project: u.Project.String(), SandboxHours: u.Sandboxes / hour, CPUHours: u.CPU / hour, UsedCPUHours: u.Worked / hour, GPUHours: u.GPU / hour,
 		MemoryGiBHours: u.Memory / gibHour, DiskGiBHours: u.Disk / gibHour, Created: u.Made, MostSandboxes: u.Most,
 	}
 }
