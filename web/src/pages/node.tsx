@@ -9,7 +9,7 @@ import { act } from '../parts/act'
 import { RelativeTime } from '../parts/age'
 import { confirmAction } from '../parts/confirm'
 import { Command, Copied } from '../parts/copy'
-import { cores, shell, size } from '../parts/format'
+import { cores, gpus, shell, size } from '../parts/format'
 import { Load } from '../parts/load'
 import { Empty } from '../parts/message'
 import { Facts, Labels, Meter, Page, Panel } from '../parts/page'
@@ -148,6 +148,7 @@ function Details({ node }: { node: Node }) {
             [t.nodes.cpu, t.parts.of(cores(node.allocated.milli_cpu), cores(node.capacity.milli_cpu))],
             [t.nodes.memory, t.parts.of(size(node.allocated.memory_bytes), size(node.capacity.memory_bytes))],
             [t.nodes.disk, t.parts.of(size(node.allocated.disk_bytes), size(node.capacity.disk_bytes))],
+            [t.nodes.gpus, gpus(node.capacity) && t.parts.of(String(node.allocated.gpus ?? 0), gpus(node.capacity))],
             [t.nodes.capacity, <Capacity key="room" node={node} />],
             [t.nodes.unschedulableReason, unschedulable],
           ]}

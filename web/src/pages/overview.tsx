@@ -134,6 +134,7 @@ function Capacity({ status: { capacity, allocated, room } }: { status: Schema<'S
     { name: t.overview.memory, used: allocated.memory_bytes, all: capacity.memory_bytes, show: size },
     { name: t.overview.disk, used: allocated.disk_bytes, all: capacity.disk_bytes, show: size },
   ]
+  if (capacity.gpus) rows.push({ name: t.overview.gpus, used: allocated.gpus ?? 0, all: capacity.gpus, show: String })
   return (
     <Panel title={t.overview.capacity}>
       <ul className="usage-bars">

@@ -10,7 +10,7 @@ import { act } from '../parts/act'
 import { RelativeTime } from '../parts/age'
 import { confirmAction } from '../parts/confirm'
 import { Copied } from '../parts/copy'
-import { cores, known, shell, size, span } from '../parts/format'
+import { cores, gpus, known, shell, size, span } from '../parts/format'
 import { Load } from '../parts/load'
 import { Empty, Skeleton } from '../parts/message'
 import { Facts, Page, Panel } from '../parts/page'
@@ -154,6 +154,7 @@ function Details({ template }: { template: Template }) {
                   last.resources.memory_bytes > 0 &&
                     `${cores(last.resources.milli_cpu)} ${t.templates.cpu}, ${size(last.resources.memory_bytes)}`,
                 ],
+                [t.sandboxes.gpus, gpus(last.resources)],
                 [t.templates.created, <RelativeTime key="age" at={last.created_at} />],
               ]}
             />

@@ -36,6 +36,11 @@ export function cores(milli: number): string {
   return `${Number((milli / 1000).toFixed(2))}`
 }
 
+/** Formats the GPUs of a size with their model. It is empty without any. */
+export function gpus({ gpus: count, gpu_model: model = '' }: { gpus?: number; gpu_model?: string }): string {
+  return count ? `${count} ${model}`.trim() : ''
+}
+
 export function percent(part: number): string {
   return `${Math.round(part * 100)}%`
 }

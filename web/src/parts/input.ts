@@ -31,6 +31,12 @@ export function parseNumber(text: string): number | undefined {
   return value
 }
 
+/** Parses the GPUs of a request. In the API, -1 asks for none, and no value inherits the number. */
+export function parseGPUs(text: string): number | undefined {
+  const count = parseNumber(text)
+  return count === 0 ? -1 : count
+}
+
 /** Formats a number as a CLI argument. */
 export const numberArgument = (text: string) => text.trim().replace(',', '.')
 

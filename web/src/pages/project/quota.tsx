@@ -20,16 +20,18 @@ type Props = {
   command: string
   set: (quota: Quota) => Promise<unknown>
   kinds: string[]
+  hints?: Record<string, string>
   close: () => void
 }
 
 /** Edits the quota of a project or user. */
-export function QuotaForm({ of: name, text, now = {}, command, set, kinds, close }: Props) {
+export function QuotaForm({ of: name, text, now = {}, command, set, kinds, hints, close }: Props) {
   const old: Record<string, string> = {
     sandboxes: String(now.sandboxes ?? ''),
     cpu: now.milli_cpu ? cores(now.milli_cpu) : '',
     memory: short(now.memory_bytes),
     disk: short(now.disk_bytes),
+    gpus: String(now.gpus ?? ''),
     'creates-per-minute': String(now.creates_per_minute ?? ''),
   }
   const names = {
@@ -37,6 +39,7 @@ export function QuotaForm({ of: name, text, now = {}, command, set, kinds, close
     cpu: t.projects.cpu,
     memory: t.projects.memory,
     disk: t.projects.disk,
+    gpus: t.projects.gpus,
     'creates-per-minute': t.projects.rate,
   }
   const flags = (values: Record<string, string>) =>
@@ -53,7 +56,7 @@ export function QuotaForm({ of: name, text, now = {}, command, set, kinds, close
         name,
         label,
         value: old[name],
-        hint: t.projects.limitHints[name],
+        hint: hints?.[name] ?? t.projects.limitHints[name],
       }))}
       command={values => `${command} ${quote(name)}${flags(values)}`}
       run={values =>
@@ -62,6 +65,7 @@ export function QuotaForm({ of: name, text, now = {}, command, set, kinds, close
           milli_cpu: Math.round((parseNumber(values.cpu ?? '') ?? 0) * 1000),
           memory_bytes: parseSize(values.memory ?? '') ?? 0,
           disk_bytes: parseSize(values.disk ?? '') ?? 0,
+          gpus: parseNumber(values.gpus ?? '') ?? 0,
           creates_per_minute: parseNumber(values['creates-per-minute'] ?? '') ?? 0,
         })
       }
@@ -81,6 +85,7 @@ export function ProjectQuota({ project, close }: { project: Schema<'Project'>; c
       command="cloister project quota"
       set={quota => unwrap(api.PATCH('/v1/projects/{name}', { params: { path: { name: project.name } }, body: { quota } }))}
       kinds={['projects']}
+      hints={{ gpus: t.projects.projectGPUs }}
       close={close}
     />
   )
@@ -94,6 +99,7 @@ export function Use({ of: use, quotaLimits = {} }: { of: Schema<'Use'>; quotaLim
     [t.projects.memory, use.memory_bytes, quotaLimits.memory_bytes, size],
     [t.projects.disk, use.disk_bytes, quotaLimits.disk_bytes, size],
   ]
+  if (quotaLimits.gpus) rows.push([t.projects.gpus, use.gpus ?? 0, quotaLimits.gpus, String])
   return (
     <>
       <ul className="usage-bars">

@@ -9,6 +9,15 @@ import { ProjectTabs } from './tabs'
 
 const hours = (value: number) => value.toLocaleString(undefined, { maximumFractionDigits: 1 })
 
+const gpuColumn = {
+  name: t.projects.gpuHours,
+  width: '110px',
+  number: true,
+  phone: 'hide' as const,
+  cell: (item: Schema<'Usage'>) => hours(item.gpu_hours ?? 0),
+  order: (item: Schema<'Usage'>) => item.gpu_hours ?? 0,
+}
+
 /** Lists usage per project and day. */
 export function Usage() {
   const can = usePermissions()
@@ -60,6 +69,7 @@ export function Usage() {
           cell: item => hours(item.memory_gib_hours),
           order: item => item.memory_gib_hours,
         },
+        ...(found.data?.some(item => item.gpu_hours) ? [gpuColumn] : []),
         {
           name: t.projects.createdCount,
           width: '80px',

@@ -7,15 +7,25 @@ import { networks, templates, volumes } from '../../api/queries'
 import { act } from '../../parts/act'
 import { Dialog } from '../../parts/dialog'
 import { quote } from '../../parts/format'
-import { numberArgument, pairs, parseNumber, parseSize, sizeArgument } from '../../parts/input'
+import { numberArgument, pairs, parseGPUs, parseNumber, parseSize, sizeArgument } from '../../parts/input'
 import { t } from '../../text'
 
 /** The advanced options, which are collapsed by default. */
-type More = { image: string; cpu: string; memory: string; network: string; name: string; volume: string; path: string }
+type More = {
+  image: string
+  cpu: string
+  memory: string
+  gpus: string
+  network: string
+  name: string
+  volume: string
+  path: string
+}
 
 const flagsOf = (more: More) => [
   more.cpu && `--cpus ${quote(numberArgument(more.cpu))}`,
   more.memory && `--memory ${quote(sizeArgument(more.memory))}`,
+  more.gpus && `--gpus ${quote(numberArgument(more.gpus))}`,
   more.network && `--network ${quote(more.network)}`,
   more.network && more.name && `--name ${quote(more.name.trim())}`,
   more.volume && `--volume ${quote(`${more.volume}:${more.path.trim()}`)}`,
@@ -27,8 +37,13 @@ const networkMetadata = (more: More): Record<string, string> => ({
 })
 
 const resourcesOf = (more: More) =>
-  more.cpu || more.memory
-    ? { milli_cpu: Math.round((parseNumber(more.cpu) ?? 0) * 1000), memory_bytes: parseSize(more.memory) ?? 0, disk_bytes: 0 }
+  more.cpu || more.memory || more.gpus
+    ? {
+        milli_cpu: Math.round((parseNumber(more.cpu) ?? 0) * 1000),
+        memory_bytes: parseSize(more.memory) ?? 0,
+        disk_bytes: 0,
+        gpus: parseGPUs(more.gpus),
+      }
     : undefined
 
 /** Maps timeouts in seconds to CLI arguments. */
@@ -43,7 +58,16 @@ export default function NewSandbox({ close, template }: { close: () => void; tem
   const [atEnd, setAtEnd] = useState('pause')
   const [metadata, setMetadata] = useState('')
   const [internet, setInternet] = useState(true)
-  const [more, setMore] = useState<More>({ image: '', cpu: '', memory: '', network: '', name: '', volume: '', path: '/data' })
+  const [more, setMore] = useState<More>({
+    image: '',
+    cpu: '',
+    memory: '',
+    gpus: '',
+    network: '',
+    name: '',
+    volume: '',
+    path: '/data',
+  })
   const pauses = atEnd === 'pause' && timeout !== '-1'
   const image = more.image.trim().replace(/^docker:\/\//i, '')
   const command = [
@@ -151,6 +175,7 @@ function MoreFields({ of: more, set }: { of: More; set: (next: Partial<More>) =>
           {text('cpu', t.sandboxes.cpu, t.sandboxes.templateDefault)}
           {text('memory', t.sandboxes.memory, t.sandboxes.templateDefault)}
         </div>
+        {text('gpus', t.sandboxes.gpus, t.sandboxes.templateDefault)}
         <div className="pair">
           <NativeSelect
             size="xs"

@@ -1,7 +1,7 @@
 import { useQuery } from '@tanstack/react-query'
 import { ApiError, api, isTransient, type Schema, unwrap } from '../../api/client'
 import { useNodeNames } from '../../api/names'
-import { clock, cores, exactSpan, moment, size } from '../../parts/format'
+import { clock, cores, exactSpan, gpus, moment, size } from '../../parts/format'
 import { Load } from '../../parts/load'
 import { Empty } from '../../parts/message'
 import { Facts, Labels, Panel } from '../../parts/page'
@@ -40,6 +40,7 @@ export function Ended({ id }: { id: string }) {
                 [text.node, name(record.node_id)],
                 [text.engine, record.engine],
                 [text.cpu, cores(record.resources.milli_cpu)],
+                [text.gpus, gpus(record.resources)],
                 [text.project, record.project],
                 [text.started, moment(record.started_at)],
                 [text.metadata, Object.keys(record.metadata).length > 0 && <Labels key="metadata" of={record.metadata} />],

@@ -4,7 +4,7 @@ import { usePermissions } from '../../api/me'
 import { useNodeNames } from '../../api/names'
 import { RelativeTime } from '../../parts/age'
 import { Command, Copied } from '../../parts/copy'
-import { cores, known, shell, size } from '../../parts/format'
+import { cores, gpus, known, shell, size } from '../../parts/format'
 import { Facts, Labels, Panel } from '../../parts/page'
 import { t } from '../../text'
 import { causeOf } from './cause'
@@ -95,6 +95,7 @@ export function Summary({ sandbox }: { sandbox: Sandbox }) {
             [text.cpu, cores(sandbox.resources.milli_cpu)],
             [text.memory, size(sandbox.resources.memory_bytes)],
             [text.disk, size(sandbox.resources.disk_bytes)],
+            [text.gpus, gpus(sandbox.resources)],
             [
               text.volumes,
               sandbox.volumes?.length

@@ -7,6 +7,7 @@ export const nodes = {
   state: 'State',
   sandboxes: 'Sandboxes',
   cpu: 'CPU',
+  gpus: 'GPUs',
   contentionChart: 'CPU contention',
   highestContention: 'Highest CPU contention',
   memory: 'Memory',

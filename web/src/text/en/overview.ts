@@ -11,6 +11,7 @@ export const overview = {
   latest: 'Recent events',
   allEvents: 'All events',
   cpu: 'vCPUs',
+  gpus: 'GPUs',
   memory: 'Memory',
   disk: 'Disk',
   workloads: (sandboxes: number, vms: number) => `${plural(sandboxes, 'sandbox', 'sandboxes')}, ${plural(vms, 'VM')}`,

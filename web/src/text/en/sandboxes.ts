@@ -19,6 +19,7 @@ export const sandboxes = {
   },
   metadata: 'Metadata',
   cpu: 'vCPUs',
+  gpus: 'GPUs',
   memory: 'Memory',
   disk: 'Disk',
   startedAt: 'Started',
