@@ -74,7 +74,7 @@ func CheckGPUs(ctx context.Context, cfg *config.Config) (string, error) {
 	if _, err := driver.Devices(ctx, gpus); err != nil {
 		return "", err
 	}
-	if _, err := driver.LibraryDir(); err != nil {
+	if err := driver.CheckLibraries(); err != nil {
 		return "", err
 	}
 	if err := gvisor.CheckDriver(driver.Version); err != nil && len(cfg.ContainerProjects) == 0 {

@@ -15,21 +15,36 @@ import (
 // publicMode lets every user of a guest read and execute a file.
 const publicMode = 0o755
 
-// LibraryDir returns the directory with the libraries that match the kernel module. Errors: ErrUnsupported.
-func (d *Driver) LibraryDir() (string, error) {
-	name := "libcuda.so." + d.Version
-	for _, dir := range []string{"usr/lib/*-linux-gnu", "usr/lib/*-linux-gnu/nvidia/*", "usr/lib64", "usr/lib", "usr/local/nvidia/lib64"} {
-		if found, _ := filepath.Glob(filepath.Join(d.root, dir, name)); len(found) > 0 { // the pattern is valid
-			return filepath.Dir(found[0]), nil
+// locate returns the first 64-bit ELF file of that name in the directories, which are patterns, or "". That skips the 32-bit libraries of
+// a desktop, and a wrapper script, which would lack the program that it runs.
+func (d *Driver) locate(name string, dirs ...string) string {
+	for _, dir := range dirs {
+		found, _ := filepath.Glob(filepath.Join(d.root, dir, name)) // the pattern is valid
+		for _, path := range found {
+			if f, err := elf.Open(path); err == nil && f.Close() == nil && f.Class == elf.ELFCLASS64 {
+				return path
+			}
 		}
 	}
-	return "", errdefs.Unsupportedf("%s, the library of the loaded NVIDIA driver, is missing: install it, or reboot if the driver was upgraded", name)
+	return ""
+}
+
+// library returns the path of a library that matches the kernel module, or "".
+func (d *Driver) library(name string) string {
+	return d.locate(name+".so."+d.Version, "usr/lib/*-linux-gnu", "usr/lib/*-linux-gnu/nvidia/*", "usr/lib64", "usr/lib", "usr/local/nvidia/lib64")
+}
+
+// CheckLibraries returns ErrUnsupported if CUDA's library is missing.
+func (d *Driver) CheckLibraries() error {
+	if d.library("libcuda") == "" {
+		return errdefs.Unsupportedf("libcuda.so.%s, the library of the loaded NVIDIA driver, is missing: install it, or reboot if the driver was upgraded", d.Version)
+	}
+	return nil
 }
 
 // copyTo copies the files that CUDA and nvidia-smi need into a new directory.
 func (d *Driver) copyTo(dir string) error {
-	from, err := d.LibraryDir()
-	if err != nil {
+	if err := d.CheckLibraries(); err != nil {
 		return err
 	}
 	for _, sub := range []string{"", "bin", "lib64", "libexec"} {
@@ -42,23 +57,22 @@ func (d *Driver) copyTo(dir string) error {
 		"libcuda", "libcudadebugger", "libnvidia-cfg", "libnvidia-gpucomp", "libnvidia-ml", "libnvidia-nvvm", "libnvidia-pkcs11",
 		"libnvidia-pkcs11-openssl3", "libnvidia-ptxjitcompiler", "libnvidia-tileiras",
 	} {
-		if err := copyLibrary(from, filepath.Join(dir, "lib64"), name, d.Version); err != nil && !errors.Is(err, os.ErrNotExist) {
-			return fmt.Errorf("copy %s: %w", name, err)
+		if from := d.library(name); from != "" {
+			if err := copyLibrary(from, filepath.Join(dir, "lib64"), name); err != nil {
+				return fmt.Errorf("copy %s: %w", name, err)
+			}
 		}
 	}
-	for _, bin := range []string{"usr/bin", "usr/lib/nvidia/current", "usr/local/bin", "usr/local/nvidia/bin"} {
-		path := filepath.Join(d.root, bin, "nvidia-smi")
-		if f, err := elf.Open(path); err == nil { // a wrapper script would lack the program that it runs
-			return errors.Join(f.Close(), copyFile(path, filepath.Join(dir, "bin", "nvidia-smi")))
-		}
+	if from := d.locate("nvidia-smi", "usr/bin", "usr/lib/nvidia/current", "usr/local/bin", "usr/local/nvidia/bin"); from != "" {
+		return copyFile(from, filepath.Join(dir, "bin", "nvidia-smi"))
 	}
 	return nil
 }
 
 // copyLibrary copies a library, and creates the names by which the loader and the linker find it.
-func copyLibrary(from, to, name, version string) error {
-	file := name + ".so." + version
-	f, err := elf.Open(filepath.Join(from, file))
+func copyLibrary(from, to, name string) error {
+	file := filepath.Base(from)
+	f, err := elf.Open(from)
 	if err != nil {
 		return err
 	}
@@ -69,7 +83,7 @@ func copyLibrary(from, to, name, version string) error {
 			err = errors.Join(err, os.Symlink(file, filepath.Join(to, filepath.Base(alias))))
 		}
 	}
-	return errors.Join(err, copyFile(filepath.Join(from, file), filepath.Join(to, file)))
+	return errors.Join(err, copyFile(from, filepath.Join(to, file)))
 }
 
 func copyFile(from, to string) error {
