@@ -4,6 +4,7 @@ import (
 	"context"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
@@ -61,7 +62,7 @@ func openObjectsOf(t *testing.T, commit string, minor int) {
 	}
 	if minor >= 6 {
 		cli("project image-mode stored docker")
-		options = append(options, "docker")
+		options = slices.Insert(options, 1, "docker")
 	}
 	if minor >= 3 {
 		out, code := c.Server.Run(t.Context(), "sh", "-c", `"$0" --data-dir "$1" secret create stored --host example.org <"$2"`, old, c.Server.DataDir(), file)
