@@ -290,7 +290,8 @@ func (d *reader) arg(c *instructions.ArgCommand, line int) (err error) {
 			d.declared = append(d.declared, a.Key)
 		}
 		d.budget.used += float64(len(d.declared))
-		v, set := variable{isArg: true}, false
+		v := variable{isArg: true}
+		var set bool
 		switch v.text, set = d.opt.Args[a.Key]; {
 		case set:
 		case a.Value == nil:
