@@ -49,7 +49,7 @@ func TestGuideInNewEnvironments(t *testing.T) {
 		{"langchain", "LangChain", []string{f.guide("LangChain")}},
 		{"openai-agents", "OpenAI Agents SDK for Python", []string{f.guide("OpenAI Agents SDK for Python")}},
 		{"smolagents", "smolagents", []string{installOnly("smolagents", "python -c 'import e2b_code_interpreter, smolagents.remote_executors'")}},
-		{"verifiers", "verifiers", []string{installOnly("verifiers", "python -c 'import e2b, verifiers.v1.runtimes.e2b' && vf-eval --help")}},
+		{"verifiers", "verifiers", []string{installOnly("verifiers", "python -c 'import e2b, verifiers.v1.runtimes.e2b'; vf-eval --help")}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			shell := fmt.Sprintf(newEnvironment, harness.Python(t, c.name), pythonOf(t, c.heading)) + commonShell(c.name)

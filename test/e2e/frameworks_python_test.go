@@ -144,7 +144,7 @@ func (f *framework) example(heading string) string {
 
 // rewards returns a script that checks the rewards of Harbor's trials in jobs/, and then deletes them.
 func rewards(trials int, want float64) string {
-	return fmt.Sprintf(`python "$TESTS/check_rewards.py" %d %v && rm -r jobs`, trials, want)
+	return fmt.Sprintf(`python "$TESTS/check_rewards.py" %d %v`+"\nrm -r jobs", trials, want)
 }
 
 // perfectAccuracy returns a script that checks Inspect's log in logs/, and then deletes it.

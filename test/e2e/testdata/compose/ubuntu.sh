@@ -1,6 +1,6 @@
 #!/bin/bash
 # Turns Debian into a stand-in for ubuntu:24.04, in which the adapters' recipes get Debian's Docker instead of that from Docker's servers.
-# Its curl still needs the package.
+# Like that image, it has no curl until a build installs one.
 set -e
 cd /usr/local/bin
 cat >install-docker <<'END'
@@ -14,13 +14,13 @@ rm -f /etc/apt/sources.list.d/docker.list
 case "$*" in *docker-ce*) exec install-docker ;; esac
 exec /usr/bin/apt-get "$@"
 END
-cat >curl <<'END'
+cat >stand-in-curl <<'END'
 #!/bin/sh
-/usr/bin/curl --version >/dev/null || exit
 case "$*" in
   *get.docker.com*) echo 'install-docker </dev/null' ;;
   *download.docker.com*) gpg --enarmor </usr/share/keyrings/debian-archive-keyring.gpg ;;
   *) exec /usr/bin/curl "$@" ;;
 esac
 END
-chmod 755 install-docker apt-get curl
+chmod 755 install-docker apt-get stand-in-curl
+echo 'DPkg::Post-Invoke { "[ ! -e /usr/bin/curl ] || ln -sf stand-in-curl /usr/local/bin/curl"; };' >/etc/apt/apt.conf.d/stand-in
