@@ -24,10 +24,26 @@ func mixedBinary(t *testing.T) string {
 	return program
 }
 
+// applyUpgradeSteps makes the tests in a release's source tree follow the changelog after they start a daemon. Those of 0.6 expect E2B's
+// mode for image names.
+func applyUpgradeSteps(t *testing.T, tree string) {
+	t.Helper()
+	const start, step = "\td.Up()\n", `d.CLI(tb.Context(), "project", "image-mode", "default", "e2b")` + "\n"
+	file := filepath.Join(tree, "test", "harness", "harness.go")
+	text, err := os.ReadFile(file)
+	if err != nil || strings.Count(string(text), start) != 1 {
+		t.Fatalf("%s does not start a daemon once: %v", file, err)
+	}
+	if err := os.WriteFile(file, []byte(strings.Replace(string(text), start, start+step, 1)), 0o600); err != nil {
+		t.Fatal(err)
+	}
+}
+
 // TestReleasedSDKTests runs the release's own end-to-end tests, with its SDK versions, its Go client, its CLI and its tutorial.
 func TestReleasedSDKTests(t *testing.T) {
 	tests := []string{"TestSDK", "TestSDKWithDomainOnly", "TestMCPServer", "TestSandboxTutorial"}
 	program, tree := mixedBinary(t), harness.ReleaseSource(t, harness.LastRelease())
+	applyUpgradeSteps(t, tree)
 	for _, name := range tests {
 		t.Run(name, func(t *testing.T) {
 			cmd := exec.CommandContext(t.Context(), "go", "test", "-v", "-vet=off", "-count=1", "-timeout=15m", "-run=^"+name+"$", "./test/e2e")
