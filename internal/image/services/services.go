@@ -19,6 +19,9 @@ import (
 const (
 	maxServices = 256
 	maxUnitSize = 64 << 10
+	// forwardMergedSegments gives Docker's networks the largest MTU. A host merges TCP segments into packets of up to 64 KiB, and gVisor
+	// drops those that exceed the MTU of the link to a container.
+	forwardMergedSegments = "docker_mtu=65535; "
 )
 
 var (
@@ -42,6 +45,9 @@ func For(t *tree.Tree, engine types.Engine, env map[string]string) []Service {
 	for i := range all {
 		if all[i].Name == "docker" && all[i].Command != "" && engine == types.EngineContainer {
 			all[i].Command = "/usr/local/bin/cloister-guest no-docker &"
+		}
+		if all[i].Name == "docker" && all[i].Command != "" && engine.UsesSentry() {
+			all[i].Command = forwardMergedSegments + all[i].Command
 		}
 		if all[i].Name != "docker" && all[i].Command != "" && recipe.StartsOnlyDocker(env) {
 			all[i].Command, all[i].Skipped = "", "the template starts only Docker; set "+recipe.ServicesVariable+"=on to start all services"

@@ -89,7 +89,7 @@ test("Inspect's relative paths start where its commands do, also in E2B's mode",
 })
 
 test("in Docker's mode, only a Docker that a step installed starts, also after a boot", async t => {
-  const stubs = { dockerd: '>>/tmp/docker-starts echo started', docker: '[ -e /tmp/docker-starts ]', setsid: '"$@"' }
+  const stubs = { dockerd: '[ "$1" = --help ] || echo started >>/tmp/docker-starts', docker: '[ -e /tmp/docker-starts ]', setsid: '"$@"' }
   const install = Object.entries(stubs).map(([name, text]) => `printf '#!/bin/sh\\n%s' '${text}' >/usr/bin/${name}; chmod 755 /usr/bin/${name}`)
   const from = () => Template().fromImage(image).setEnvs({ CLOISTER_IMAGE_MODE: 'docker' })
   const log = []
