@@ -19,7 +19,7 @@ const slimDebian = `set -e
 SUDO_FORCE_REMOVE=yes dpkg --purge sudo iproute2 jq less iputils-ping socat openssh-client fuse3 curl
 userdel -rf user
 chmod -R go-w,-t /usr/local
-tar -cf /tmp/slim.tar -C / --exclude=cloister-guest --exclude=sudoers.d --exclude=usr/share/doc --exclude=usr/share/locale bin etc $(cd /; echo lib*) sbin usr var`
+tar -cf /tmp/slim.tar -C / --exclude=cloister-guest --exclude=sudoers.d --exclude=usr/share/doc --exclude=usr/share/locale bin etc $(cd /; echo lib*) sbin usr var --no-recursion run tmp`
 
 // TestTemplateEnvironment checks what programs can observe in base, from Debian packages and from a registry, and in a template built from
 // each. It installs packages from Debian's archive.

@@ -1,9 +1,13 @@
 package e2e_test
 
 import (
+	"net"
+	"net/http"
+	"net/http/httptest"
 	"os"
 	"path/filepath"
 	"testing"
+	"time"
 
 	v1 "github.com/google/go-containerregistry/pkg/v1"
 	"github.com/google/go-containerregistry/pkg/v1/mutate"
@@ -12,12 +16,27 @@ import (
 	"github.com/cloister-dev/cloister/test/harness"
 )
 
-// checkOutbound copies the Compose example, and replaces its rule with an allowlist. The solution then fails unless the agent's container
-// reaches only the allowed host.
-const checkOutbound = `cp -r examples/compose allowlist
-sed -i '0,/"no-network"/s//"allowlist"\nallowed_hosts = ["deb.debian.org"]/' allowlist/task.toml
-sed -i '1a curl -sSI -m 60 http://deb.debian.org/debian/ || exit\n! curl -sSI -m 10 http://pypi.org/ || exit' allowlist/solution/solve.sh
+// checkOutbound returns a script that runs the Compose example with a server of the test on the agent's allowlist. The reward is 1 only if
+// the agent reaches that server, and the verifier, which has no network, does not.
+func checkOutbound(t *testing.T) string {
+	t.Helper()
+	l, err := new(net.ListenConfig).Listen(t.Context(), "tcp4", ":0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	server := &httptest.Server{Listener: l, Config: &http.Server{Handler: http.NotFoundHandler(), ReadHeaderTimeout: time.Minute}}
+	server.Start()
+	t.Cleanup(server.Close)
+	_, port, _ := net.SplitHostPort(l.Addr().String())
+	return "PORT=" + port + `
+read -r HOST _ < <(hostname -I)
+cloister project set-services default "$HOST:$PORT"
+cp -r examples/compose allowlist
+sed -i "0,/\"no-network\"/s//\"allowlist\"\nallowed_hosts = [\"$HOST\"]/" allowlist/task.toml
+sed -i "1a curl -sS -m 60 http://$HOST:$PORT/ || exit" allowlist/solution/solve.sh
+sed -i "1a ! curl -sS -m 10 http://$HOST:$PORT/ || exit" allowlist/tests/test.sh
 harbor run --path allowlist --agent oracle --env e2b`
+}
 
 // serveFromScript serves the image that a script of testdata/compose makes of Debian.
 func (f *framework) serveFromScript(name, script string, config v1.Config) {
@@ -46,7 +65,7 @@ func startCompose(t *testing.T) (harbor, inspect *framework) {
 func TestComposeTasks(t *testing.T) {
 	harbor, inspect := startCompose(t)
 	harbor.serveFromScript("library/ubuntu:24.04", "ubuntu.sh", v1.Config{})
-	harbor.run(harbor.guide("Compose tasks in Harbor"), rewards(1, 1), checkOutbound, rewards(1, 1))
+	harbor.run(harbor.guide("Compose tasks in Harbor"), rewards(1, 1), checkOutbound(t), rewards(1, 1))
 	inspect.run(inspect.guide("Compose tasks in Inspect"), perfectAccuracy(1))
 	harbor.wantTemplates(adapters.DockerHost)
 }
