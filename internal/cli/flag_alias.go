@@ -7,6 +7,8 @@ func resolveFlagAlias(_ *pflag.FlagSet, name string) pflag.NormalizedName {
 	switch name {
 	case "cpu":
 		return "cpus"
+	case "gpu": // the key in cloister.dev/size
+		return "gpus"
 	case "places":
 		return "seats"
 	}

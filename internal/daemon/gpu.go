@@ -7,6 +7,7 @@ import (
 	"os"
 	"strconv"
 
+	"github.com/cloister-dev/cloister/client"
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/daemon/config"
 	"github.com/cloister-dev/cloister/internal/daemon/preflight"
@@ -15,6 +16,8 @@ import (
 	"github.com/cloister-dev/cloister/internal/lib/durable"
 	"github.com/cloister-dev/cloister/internal/server/projects"
 )
+
+const gpuRemedy = "correct that and run `cloister reload`, or remove the setting gpus"
 
 // gpuOffer is what a node offers of the GPUs in its settings.
 type gpuOffer struct {
@@ -65,6 +68,18 @@ func (d *daemon) offerGPUs(ctx context.Context, capacity *types.Resources) gpuOf
 	return o
 }
 
+// problems reports the GPUs that are listed, but that no sandbox can use.
+func (o *gpuOffer) problems(cfg *config.Config) []client.HostProblem {
+	why := o.missing[types.MissingGPU]
+	if why == "" && len(cfg.ContainerProjects) == 0 {
+		why = o.missing[types.MissingGVisorGPU]
+	}
+	if why == "" {
+		return nil
+	}
+	return []client.HostProblem{{Check: "gpus", Detail: why, Remedy: gpuRemedy}}
+}
+
 // CheckGPUs returns an error if the settings list GPUs that sandboxes could not use. Otherwise it describes them.
 func CheckGPUs(ctx context.Context, cfg *config.Config) (string, error) {
 	driver, gpus, err := listedGPUs(ctx, cfg)
@@ -91,7 +106,7 @@ func gpuFindings(ctx context.Context, cfg *config.Config) []preflight.Finding {
 	}
 	detail, err := CheckGPUs(ctx, cfg)
 	if err != nil {
-		return []preflight.Finding{{Check: "gpus", Level: preflight.LevelFail, Detail: err.Error(), Remedy: "correct that and run `cloister reload`, or remove the setting gpus"}}
+		return []preflight.Finding{{Check: "gpus", Level: preflight.LevelFail, Detail: err.Error(), Remedy: gpuRemedy}}
 	}
 	return []preflight.Finding{{Check: "gpus", Level: preflight.LevelOK, Detail: detail}}
 }

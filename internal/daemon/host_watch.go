@@ -31,6 +31,8 @@ type hostWatch struct {
 	network *guestnet.Manager
 	log     *slog.Logger
 	kernel  preflight.KernelWatch
+	// atStart has the problems that last until the daemon is replaced.
+	atStart []client.HostProblem
 
 	// repairMu is held during a repair.
 	repairMu     sync.Mutex
@@ -77,7 +79,7 @@ func (w *hostWatch) check(ctx context.Context) (found []client.HostProblem) {
 	for _, f := range append(w.kernel.Problems(ctx), preflight.Problems(ctx, w.cfg.Range(), w.network.NodeName())...) {
 		found = append(found, client.HostProblem{Check: f.Check, Detail: f.Detail, Remedy: f.Remedy})
 	}
-	return found
+	return append(found, w.atStart...)
 }
 
 // explain adds the current problems to the error of a sandbox. The kernel reports a namespace limit as a full disk.

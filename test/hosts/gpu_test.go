@@ -3,6 +3,7 @@ package hosts_test
 import (
 	"context"
 	"fmt"
+	"net/http"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -38,7 +39,14 @@ type gpuUser struct {
 func newGPUHost(t *testing.T, driver *harness.GPUDriver, flags ...string) (*harness.Daemon, gpuUser) {
 	t.Helper()
 	d := harness.Start(t, slices.Concat(driver.Flags("all"), flags)...)
-	return d, gpuUser{t, d.Client(), func(args ...string) (string, bool) {
+	u := userOf(t, d)
+	u.api = d.Client()
+	return d, u
+}
+
+func userOf(t *testing.T, d *harness.Daemon) gpuUser {
+	t.Helper()
+	return gpuUser{t: t, run: func(args ...string) (string, bool) {
 		out, err := exec.CommandContext(t.Context(), harness.Binary(t), append([]string{"--data-dir", d.DataDir()}, args...)...).CombinedOutput()
 		return strings.TrimSpace(string(out)), err == nil
 	}}
@@ -148,7 +156,7 @@ func TestGPUAssignment(t *testing.T) {
 			u.cli("project", "create", "team")
 			u.refused("project team has no GPUs", "--project", "team", "sandbox", "create", "--gpus", "1", "-m", "cloister.dev/create-wait=1h")
 			u.cli("project", "quota", "team", "--gpus", "1")
-			u.refused("needs 1 GPUs, 0 of 2 free", "--project", "team", "sandbox", "create", "--gpus", "1", "-m", "cloister.dev/create-wait=0")
+			u.refused("needs 1 GPU, 0 of 2 free", "--project", "team", "sandbox", "create", "--gpus", "1", "-m", "cloister.dev/create-wait=0")
 
 			t.Log("a waiting create gets the GPU of a killed sandbox, and holds up no create without one")
 			waited := make(chan string, 1)
@@ -217,7 +225,7 @@ func TestGPUSaves(t *testing.T) {
 	}
 
 	t.Log("a recovery point and a timeout save the files, and say so")
-	busy := u.create("--gpus", "1", "--auto-pause", "--checkpoint-every", "10s")
+	busy := u.create("--gpus", "1", "--auto-pause", "--auto-resume", "--checkpoint-every", "10s")
 	u.cli("sandbox", "exec", busy, startIdler+"; "+useGPU)
 	opened := time.Now()
 	u.await(busy, func(s client.Sandbox) bool { return s.RecoveryPointAt.After(opened) })
@@ -226,7 +234,20 @@ func TestGPUSaves(t *testing.T) {
 	if s.PausedKind != "files" || !strings.Contains(s.Loss.Message, "using a GPU") {
 		t.Errorf("paused with %s, loss %+v", s.PausedKind, s.Loss)
 	}
-	u.cli("sandbox", "resume", busy)
+	harness.Eventually(t, func(context.Context) error { // a request to any port resumes it
+		req, err := http.NewRequestWithContext(t.Context(), http.MethodGet, d.ProxyURL, nil)
+		if err != nil {
+			return err
+		}
+		req.Header = http.Header{"E2b-Sandbox-Id": {busy}, "E2b-Sandbox-Port": {"8000"}}
+		if resp, err := http.DefaultClient.Do(req); err == nil {
+			_ = resp.Body.Close()
+		}
+		if s, err := u.api.GetSandbox(t.Context(), busy); err != nil || s.State != "running" {
+			return fmt.Errorf("it is %s: %w", s.State, err)
+		}
+		return nil
+	})
 	u.prints("kept gone", busy, idlerRuns)
 	u.cli("sandbox", "kill", busy)
 
@@ -244,6 +265,34 @@ func TestGPUSaves(t *testing.T) {
 	}
 }
 
+func TestGPUListChanges(t *testing.T) {
+	t.Parallel()
+	driver, settings := harness.NewGPUDriver(t, h200, h200), filepath.Join(t.TempDir(), "cloister.yaml")
+	list := func(gpus string) {
+		if err := os.WriteFile(settings, []byte("gpus: ["+gpus+"]\n"), 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+	list("1")
+	d := harness.New(t, append(driver.Flags("")[2:], "--config", settings)...)
+	u := userOf(t, d)
+	u.cli(append([]string{"up", "--detach"}, d.Flags...)...)
+	first := u.create("--gpu", "1")
+	u.has(first, "gpu1")
+
+	list("7")
+	u.refused("the host has 2 GPUs", "reload")
+	u.shows("gpus 1 of 1 allocated", "status")
+
+	t.Log("a sandbox keeps a GPU that is no longer listed, and blocks no other")
+	list("0")
+	u.cli("reload")
+	u.cli("project", "quota", "default", "--gpus", "2")
+	u.has(u.create("--gpus", "1"), "gpu0")
+	u.has(first, "gpu1")
+	u.shows("gpus 2 of 0", "project", "quota", "default", "--gpus", "0")
+}
+
 func TestGPUTemplates(t *testing.T) {
 	t.Parallel()
 	_, u := newGPUHost(t, harness.NewGPUDriver(t, h200))
@@ -254,6 +303,7 @@ func TestGPUTemplates(t *testing.T) {
 		"--gpus", "1", "--gpu-model", "h200", "--start-cmd", serve, "--ready-cmd", ready)
 	id := u.create("--template", "model")
 	u.prints(harness.ListedDriver+" gpu0", id, "cat /tmp/seen")
+	u.shows("GPUS", "template", "ls")
 	u.shows("libcuda.so.1 (libc6", "sandbox", "exec", id, "/sbin/ldconfig -p")
 	u.prints("/dev/nvidia*", u.create("--template", "model", "--gpus", "0"), "cat /tmp/seen; echo /dev/nvidia*")
 	u.cli("sandbox", "kill", id)
@@ -276,12 +326,13 @@ func TestGPURefusals(t *testing.T) {
 	create := []string{"sandbox", "create", "-m", "cloister.dev/create-wait=1h", "--gpus"}
 	doctor := append([]string{"doctor"}, driver.Flags("all")...)
 	u.refused(`has the GPU model "NVIDIA H200", not "h100"`, append(create, "1", "--gpu-model", "h100")...)
-	u.refused("offers 1 GPUs, and the sandbox needs 2", append(create, "2")...)
+	u.refused("offers 1 GPU, and the sandbox needs 2", append(create, "2")...)
+	u.refused("specify the number of GPUs too", "sandbox", "create", "-m", "cloister.dev/size=gpu=0,gpu-model=h200")
 	u.refused("the engine qemu has no GPUs", append(create, "1", "--engine", "qemu")...)
 	if out, _ := u.run(doctor...); !strings.Contains(out, "1 of the host's 1 offered: "+h200) {
 		t.Errorf("doctor:\n%s", out)
 	}
-	u.refused("the host has 1 GPUs", append([]string{"up", "--detach"}, driver.Flags("3")...)...)
+	u.refused("the host has 1 GPU;", append([]string{"up", "--detach"}, driver.Flags("3")...)...)
 
 	for _, fault := range []struct {
 		cause string
@@ -296,6 +347,7 @@ func TestGPURefusals(t *testing.T) {
 		d.Up()
 		u.refused(fault.cause, append(create, "1")...)
 		u.refused(fault.cause, doctor...)
+		u.shows(fault.cause, "node", "ls")
 		u.create()
 	}
 }

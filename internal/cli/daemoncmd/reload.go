@@ -114,6 +114,11 @@ func (dc commands) succeed(c *cobra.Command, previous *handover.Predecessor) err
 		return err
 	}
 	r.Node = r.Node && (!r.Server || s.start.Command != "server")
+	if r.Node && len(s.Config.GPUs) > 0 {
+		if _, err := daemon.CheckGPUs(c.Context(), s.Config); errors.Is(err, errdefs.ErrInvalid) { // a broken driver must not prevent an upgrade
+			return err
+		}
+	}
 	s.keepLast, s.predecessor = true, previous
 	return dc.startForeground(c, s, r, 0)
 }

@@ -116,7 +116,7 @@ func (a iamCommands) projectShow() *cobra.Command {
 				command.Row(w, "images", strconv.Itoa(p.Images))
 				command.Row(w, "keys", strconv.Itoa(p.Keys))
 				command.Row(w, "users", strconv.Itoa(p.Users))
-				quotaRows(w, p.Quota, p.Use)
+				quotaRows(w, p.Quota, p.Use, true)
 				defaultsRows(w, &p)
 				if limit := p.EgressCeiling; limit != nil {
 					command.Row(w, "outbound ceiling", cmp.Or(strings.Join(limit.Allow, ", "), "no internet"))

@@ -80,11 +80,11 @@ func (a iamCommands) setQuota(c *cobra.Command, name string, req client.QuotaUpd
 	if err != nil {
 		return cn.Check(err)
 	}
-	return a.Print(p, func(w io.Writer) { quotaRows(w, p.Quota, p.Use) })
+	return a.Print(p, func(w io.Writer) { quotaRows(w, p.Quota, p.Use, true) })
 }
 
-// quotaRows prints the usage and limits of a project or user.
-func quotaRows(w io.Writer, limit *client.Quota, use *client.QuotaUsage) {
+// quotaRows prints the usage and limits of a project or user. needsGrant means that a limit of 0 allows no GPU.
+func quotaRows(w io.Writer, limit *client.Quota, use *client.QuotaUsage, needsGrant bool) {
 	if use == nil {
 		return
 	}
@@ -109,7 +109,7 @@ func quotaRows(w io.Writer, limit *client.Quota, use *client.QuotaUsage) {
 		}
 		command.Row(w, part.name, text)
 	}
-	if q.GPUs > 0 {
+	if q.GPUs > 0 || use.GPUs > 0 && needsGrant {
 		command.Row(w, "gpus", count(use.GPUs)+" of "+count(q.GPUs))
 	} else if use.GPUs > 0 {
 		command.Row(w, "gpus", count(use.GPUs))

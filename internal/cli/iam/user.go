@@ -168,7 +168,7 @@ func printUser(w io.Writer, u client.User) {
 	command.Row(w, "created", command.Ago(u.CreatedAt))
 	command.Row(w, "in the cluster", command.OrDash(u.Role))
 	roleRows(w, u.Projects, u.Grants)
-	quotaRows(w, u.Quota, u.Use)
+	quotaRows(w, u.Quota, u.Use, false)
 }
 
 func roleRows(w io.Writer, roles map[string]string, grants map[string][]string) {
@@ -201,7 +201,7 @@ func (a iamCommands) userQuota() *cobra.Command {
 		if err != nil {
 			return cn.Check(err)
 		}
-		return a.Print(u, func(w io.Writer) { quotaRows(w, u.Quota, u.Use) })
+		return a.Print(u, func(w io.Writer) { quotaRows(w, u.Quota, u.Use, false) })
 	})
 }
 

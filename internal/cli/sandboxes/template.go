@@ -65,13 +65,17 @@ func (tc templateCommands) templateList() *cobra.Command {
 func templateTable(w io.Writer, list []client.Template) {
 	expires := slices.ContainsFunc(list, func(t client.Template) bool { return !t.DeleteAt.IsZero() })
 	head := withExpires(expires, "EXPIRES", "NAME", "ID", "STATE", "CPU", "MEMORY", "DISK", "SIZE", "ADDED", "PROCESSES", "TAGS", "UPDATED", "ERROR")
+	if slices.ContainsFunc(list, func(t client.Template) bool { return current(t).Resources.GPUs > 0 }) {
+		head = append(head, "GPUS")
+	}
 	command.ProjectRows(w, head, list, func(t client.Template) string { return t.Project }, func(t client.Template) []string {
 		b := current(t)
-		return withExpires(expires, command.In(t.DeleteAt),
+		cells := withExpires(expires, command.In(t.DeleteAt),
 			command.OrDash(strings.Join(t.Names, ",")), t.ID, command.OrDash(b.State), command.CPUs(b.Resources.MilliCPU), command.SizeOrDash(b.Resources.MemoryBytes),
 			command.SizeOrDash(b.Resources.DiskBytes), command.SizeOrDash(b.ImageBytes), command.SizeOrDash(b.AddedBytes), command.SizeOrDash(b.CheckpointBytes),
 			command.OrDash(strings.Join(slices.Sorted(maps.Keys(t.Tags)), ",")), command.Ago(t.UpdatedAt), command.OrDash(newestError(t)),
 		)
+		return append(cells, fmt.Sprint(b.Resources.GPUs))[:len(head)]
 	})
 }
 

@@ -2,6 +2,7 @@ package types
 
 import (
 	"slices"
+	"strconv"
 	"strings"
 	"unicode"
 
@@ -24,6 +25,14 @@ const (
 	MissingGPU       = "gpu"
 	MissingGVisorGPU = "gvisor-gpu"
 )
+
+// FormatGPUs formats a number of GPUs with its noun.
+func FormatGPUs(n int64) string {
+	if n == 1 {
+		return "1 GPU"
+	}
+	return strconv.FormatInt(n, 10) + " GPUs"
+}
 
 // CheckGPUs validates the GPUs of a sandbox. Errors: ErrInvalid.
 func (r Resources) CheckGPUs() error {

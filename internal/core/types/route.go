@@ -35,8 +35,8 @@ func (r *Route) Differs(seen Route) bool {
 func (b *Sandbox) Route() Route {
 	return Route{
 		ID: b.ID, Node: b.NodeID, State: b.State, Cause: b.Cause, Reason: b.Reason, Generation: b.Generation, Secure: b.Secure,
-		// A files-only checkpoint has no processes to serve the request. An engine that saves nothing else starts them again.
-		AutoResume: b.AutoResume && (b.PausedKind != CheckpointFiles || !b.Engine.SavesMemory()),
+		// A files-only checkpoint has no processes to serve the request. A sandbox that can often save nothing else starts them again.
+		AutoResume: b.AutoResume && (b.PausedKind != CheckpointFiles || !b.Engine.SavesMemory() || b.Resources.GPUs > 0),
 		Ports:      b.Ports, Agent: b.AgentToken, Interrupted: b.Interrupted && !b.Damaged && !b.Gone(),
 	}
 }

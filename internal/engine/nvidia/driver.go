@@ -94,7 +94,7 @@ func (d *Driver) Select(list []string) ([]GPU, error) {
 			}
 		}
 		if !found {
-			return nil, errdefs.Invalidf("gpus %.60q: the host has %d GPUs; expected %s, or indexes or UUIDs from `nvidia-smi -L`", name, len(d.GPUs), All)
+			return nil, errdefs.Invalidf("gpus %.60q: the host has %s; expected %s, or indexes or UUIDs from `nvidia-smi -L`", name, types.FormatGPUs(int64(len(d.GPUs))), All)
 		}
 	}
 	var out []GPU

@@ -71,7 +71,7 @@ func (gs *guests) checkGPUsIdle(ctx context.Context, in *instance, kind types.Ch
 	if !ok || kind != types.CheckpointMemory || len(in.record().GPUs) == 0 || !e.GPUInUse(ctx, in.id) {
 		return nil
 	}
-	return fmt.Errorf("%w: end that process, or save only the files", engine.ErrGPUInUse)
+	return fmt.Errorf("%w: end that process, or save only the files (--files, or keepMemory: false in a pause of E2B's SDKs)", engine.ErrGPUInUse)
 }
 
 // gpuFilesOnly completes the reason for a pause that would have saved memory if no GPU had been in use.

@@ -90,7 +90,7 @@ func (sv *saver) pause(ctx context.Context, in *instance, kind types.CheckpointK
 		reason = e.FilesOnly(reason)
 	}
 	if err := sv.guests.checkGPUsIdle(ctx, in, kind); err != nil && cause == types.CauseRequest {
-		return fmt.Errorf("sandbox %s was not paused: %w", in.id, err)
+		return err
 	} else if err != nil {
 		kind, reason = types.CheckpointFiles, gpuFilesOnly(reason)
 	}

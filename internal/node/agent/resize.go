@@ -141,7 +141,7 @@ func (sv *saver) putSize(ctx context.Context, in *instance, size types.Resources
 func sizeText(size types.Resources) string {
 	gpus := ""
 	if size.GPUs > 0 {
-		gpus = fmt.Sprintf("%d GPUs, ", size.GPUs)
+		gpus = types.FormatGPUs(size.GPUs) + ", "
 	}
 	return fmt.Sprintf("%g CPUs, %s%s of memory and %s of disk", float64(size.MilliCPU)/1000, gpus, types.FormatBytes(size.MemoryBytes), types.FormatBytes(size.DiskBytes))
 }

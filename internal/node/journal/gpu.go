@@ -29,17 +29,20 @@ func (t *tx) claimGPUs(r *Record, claimed []string) error {
 	return nil
 }
 
-// countGPUs marks a record's GPUs as claimed or as free. It ignores those that the node no longer offers.
-func (l *Totals) countGPUs(r *Record, claimed bool) {
+// countGPUs marks a record's GPUs as claimed or as free, and returns their number. It ignores those that the node no longer offers.
+func (l *Totals) countGPUs(r *Record, claimed bool) (n int64) {
 	for _, address := range r.GPUs {
 		switch i := slices.Index(l.GPUs, address); {
 		case i < 0:
+			continue
 		case claimed:
 			l.ClaimedGPUs |= 1 << i
 		default:
 			l.ClaimedGPUs &^= 1 << i
 		}
+		n++
 	}
+	return n
 }
 
 // KeepsGPUs reports whether a sandbox that no longer runs still has GPUs, which ReleaseGPUs frees.

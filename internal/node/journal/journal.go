@@ -180,8 +180,8 @@ func (l *Totals) count(r *Record, sign int) {
 	if r.State.Ended() {
 		return
 	}
-	l.countGPUs(r, sign > 0)
 	held := r.Held()
+	held.GPUs = l.countGPUs(r, sign > 0)
 	l.Allocated = change(l.Allocated, held)
 	if !r.Inactive() && !r.Warm {
 		l.ActiveDisk += int64(sign) * r.Resources.DiskBytes

@@ -145,15 +145,14 @@ func (r *Record) Inactive() bool {
 	}
 }
 
-// Held returns the resources allocated to a sandbox. A paused one has only the disk space of its checkpoint, once it has released its GPUs.
-// A migrating one has its resources allocated on both nodes, so that it can continue on either.
+// Held returns the resources allocated to a sandbox. A paused one has only the disk space of its checkpoint. A migrating one has its
+// resources allocated on both nodes, so that it can continue on either.
 func (r *Record) Held() types.Resources {
 	kept := types.Resources{DiskBytes: r.PausedBytes}
 	switch {
 	case r.State.Ended():
 		return types.Resources{}
 	case r.Inactive():
-		kept.GPUs = int64(len(r.GPUs))
 		return kept
 	}
 	return r.Resources.Add(kept)

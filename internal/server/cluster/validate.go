@@ -121,8 +121,8 @@ func OrElse(r, o types.Resources) types.Resources {
 
 // Merge is OrElse for a result that is still a request, and so retains types.NoGPUs.
 func Merge(r, o types.Resources) types.Resources {
-	if r.GPUs = cmp.Or(r.GPUs, o.GPUs); r.GPUs != types.NoGPUs {
-		r.GPUModel = cmp.Or(r.GPUModel, o.GPUModel)
+	if r.GPUs != types.NoGPUs {
+		r.GPUs, r.GPUModel = cmp.Or(r.GPUs, o.GPUs), cmp.Or(r.GPUModel, o.GPUModel)
 	}
 	r.MilliCPU = cmp.Or(r.MilliCPU, o.MilliCPU)
 	r.MemoryBytes = cmp.Or(r.MemoryBytes, o.MemoryBytes)

@@ -309,7 +309,7 @@ func (c *Manager) createMessage(p types.Project, t types.Template, b types.Build
 		OwnToken: c.ownTokens(), Egress: wire.EgressToWire(req.Egress),
 	}
 	if req.AutoPause {
-		if req.AutoResume && req.AutoPauseKind == types.CheckpointFiles && engine.SavesMemory() {
+		if req.AutoResume && req.AutoPauseKind == types.CheckpointFiles && engine.SavesMemory() && want.GPUs == 0 {
 			return nil, errdefs.Invalidf("auto-resume needs a memory checkpoint, but auto-pause is set to save files only")
 		}
 		if msg.AutoPauseKind, err = c.saveKind(p, engine, req.AutoPauseKind, filesOnlyAutoPause); err != nil {

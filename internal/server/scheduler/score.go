@@ -72,7 +72,7 @@ func (n *Node) lacksGPUs(r *Request) string {
 	case !n.Capacity.HasGPUModel(want.GPUModel):
 		return fmt.Sprintf("has the GPU model %.200q, not %q", n.Capacity.GPUModel, want.GPUModel)
 	case want.GPUs > n.Capacity.GPUs:
-		return fmt.Sprintf("offers %d GPUs, and the sandbox needs %d", n.Capacity.GPUs, want.GPUs)
+		return fmt.Sprintf("offers %s, and the sandbox needs %d", types.FormatGPUs(n.Capacity.GPUs), want.GPUs)
 	case r.Engine == types.EngineGVisor.NodeCapability() && n.MissingEngines[types.MissingGVisorGPU] != "":
 		return "has GPUs only for containers: " + n.MissingEngines[types.MissingGVisorGPU]
 	}

@@ -240,7 +240,7 @@ func (d Decision) Explain(most int) string {
 func describeShortage(want, free, limit types.Resources) string {
 	var parts []string
 	if want.GPUs > max(0, free.GPUs) {
-		parts = append(parts, fmt.Sprintf("needs %d GPUs, %d of %d free", want.GPUs, max(0, free.GPUs), limit.GPUs))
+		parts = append(parts, fmt.Sprintf("needs %s, %d of %d free", types.FormatGPUs(want.GPUs), max(0, free.GPUs), limit.GPUs))
 	}
 	if want.MilliCPU > free.MilliCPU {
 		parts = append(parts, fmt.Sprintf("needs %d millicores, %d of %d free", want.MilliCPU, max(0, free.MilliCPU), limit.MilliCPU))
