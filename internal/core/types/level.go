@@ -56,6 +56,7 @@ const (
 
 	FeatureDockerService
 	FeatureGPUs
+	FeatureModifiers
 )
 
 // features has the level that introduced each feature, and a clause that describes an older version.
@@ -95,6 +96,7 @@ var features = [...]struct {
 
 	FeatureDockerService: {7, "cannot start Docker without the image's other services"},
 	FeatureGPUs:          {7, "knows no GPUs"},
+	FeatureModifiers:     {7, "expands only the modifiers :- and :+"},
 }
 
 // Level returns the level that introduced the feature.

@@ -2,6 +2,7 @@ package recipe
 
 import (
 	"regexp"
+	"slices"
 	"strings"
 )
 
@@ -16,6 +17,20 @@ type part struct {
 }
 
 var referenceStart = regexp.MustCompile(`^\$(?:\{(\p{Nd}+|[@*#?$!-]|[\pL\p{Nd}_]+)(\}|:?[-+?]|[#%]|//?)|(\p{Nd}+|[@*#?$!-]|[\pL\p{Nd}_]+))`)
+
+var newModifier = regexp.MustCompile(`\$\{\w+(:?\?|[-+#%/])`)
+
+// HasNewModifiers reports whether the node must expand other modifiers than :- and :+ in a step. They need types.FeatureModifiers.
+func (s Step) HasNewModifiers() bool {
+	args := s.Args
+	switch s.Type {
+	case Run: // its shell expands the command
+		return false
+	case RunMount:
+		args = args[min(runArgs, len(args)):]
+	}
+	return slices.ContainsFunc(args, newModifier.MatchString)
+}
 
 // wordScanner splits a word as BuildKit's lexer reads it. The lexer can only expand whole words, and some variables are not known until the
 // build runs. TestExpansionsMatchBuildKit compares the two.

@@ -59,6 +59,9 @@ func (bd *builder) candidates(msg *agentv1.BuildRequest, evenIfFull bool) ([]sch
 		if recipe.StartsOnlyDocker(recipe.Step{Type: s.GetType(), Args: s.GetArgs()}.Variables()) {
 			ask.MadeOn = ask.MadeOn.Needing(types.FeatureDockerService)
 		}
+		if (recipe.Step{Type: s.GetType(), Args: s.GetArgs()}).HasNewModifiers() {
+			ask.MadeOn = ask.MadeOn.Needing(types.FeatureModifiers)
+		}
 		if recipe.IsExtended(s.GetType()) {
 			ask.MadeOn = ask.MadeOn.Needing(types.FeatureBuildStages)
 		}
