@@ -34,7 +34,7 @@ func newWalker(t *testing.T, p testEnv) *walker {
 func (k *walker) do(command string) {
 	k.t.Helper()
 	if got, err := k.wire.try(k.t, command); got != "<nil>" {
-		k.t.Fatalf("%s: %s, %v; the sentry's trace: %s", command, got, err, panicText(k.e.bundle(k.spec.ID)))
+		k.t.Fatalf("%s: %s, %v; the sentry's trace: %s", command, got, err, readPanicLog(k.e.bundle(k.spec.ID), maxLoggedTrace))
 	}
 }
 

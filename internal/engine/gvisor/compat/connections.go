@@ -4,6 +4,7 @@ import (
 	"math"
 	"slices"
 
+	"gvisor.dev/gvisor/pkg/abi/linux"
 	"gvisor.dev/gvisor/pkg/tcpip"
 	"gvisor.dev/gvisor/pkg/tcpip/header"
 	"gvisor.dev/gvisor/pkg/tcpip/stack"
@@ -38,32 +39,36 @@ func senderOf(ep *tcp.Endpoint) any {
 
 // prepareConnections runs before gVisor restores the sockets of the stacks, the first of which is the root's.
 func prepareConnections(stacks []*stack.Stack) segmentSizes {
-	owners := map[tcpip.Address][]*stack.Stack{}
+	inside := map[tcpip.Address]bool{}
 	for _, s := range stacks {
 		for _, addresses := range s.AllAddresses() {
 			for i := range addresses {
-				a := addresses[i].AddressWithPrefix.Address
-				owners[a] = append(owners[a], s)
+				inside[addresses[i].AddressWithPrefix.Address] = true
 			}
 		}
 	}
 	sizes := segmentSizes{}
 	for i, s := range stacks {
-		container := i > 0 && private.StackTunnels.Value(s).Len() == 0 // a tunnel's peers have no owner either
+		container := i > 0 && private.StackTunnels.Value(s).Len() == 0 // a tunnel's peers are not inside either
 		for _, ep := range connectionsOf(s) {
-			switch to := ep.ID.RemoteAddress; {
-			case slices.Contains(owners[to], s) && !header.IsV6LinkLocalUnicastAddress(to):
-				*private.TCPLink.Of(ep) = 0 // the loopback would have this address only once the other end is restored
-			case container && owners[to] == nil && !header.IsV4LoopbackAddress(to):
+			sizes.prepare(ep)
+			if to := ep.ID.RemoteAddress; container && !inside[to] && !header.IsV4LoopbackAddress(to) {
 				*private.TCPTerminate.Of(ep) = true // like the root's connections to the outside, because its translation is lost
-			}
-			if sender := senderOf(ep); sender != nil && sizes[ep] == 0 {
-				size := private.SenderSegmentSize.Of(sender)
-				sizes[ep], *size = *size, math.MaxInt32 // gVisor sets the size for GSO only when it lowers this one
 			}
 		}
 	}
 	return sizes
+}
+
+func (sizes segmentSizes) prepare(ep *tcp.Endpoint) {
+	// The loopback borrows a namespace's other addresses while connections to them exist, and may have accepted this one for such an address.
+	if link := private.TCPLink.Of(ep); *link == linux.LOOPBACK_IFINDEX {
+		*link = 0
+	}
+	if sender := senderOf(ep); sender != nil && sizes[ep] == 0 {
+		size := private.SenderSegmentSize.Of(sender)
+		sizes[ep], *size = *size, math.MaxInt32 // gVisor sets the size for GSO only when it lowers this one
+	}
 }
 
 // resumeConnections resets the segment sizes of a stack's restored connections, and starts their timers.

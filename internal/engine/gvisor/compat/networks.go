@@ -152,6 +152,7 @@ func (n *networks) Restore(*stack.Stack) {
 	if err := n.rebuild(); err != nil {
 		log.Warningf("the guest's networks are incomplete: %v", err)
 	}
+	trackConnections(stacks)
 	sizes := prepareConnections(stacks)
 	var running sync.WaitGroup
 	g := gate{reached: make(chan struct{}), open: make(chan struct{})}

@@ -22,6 +22,8 @@ var (
 	StackRestored  = field[[]stack.RestoredEndpoint]("pkg/tcpip/stack.Stack", "restoredEndpoints")
 	StackTunnels   = opaque("pkg/tcpip/stack.Stack", "preservedNICs", "map[tcpip.NICID]*nic")
 
+	TrackedConnections = field[stack.ConnTrack]("pkg/tcpip/stack.IPTables", "connections")
+
 	BridgeTable = field[map[stack.BridgeFDBKey]stack.BridgeFDBEntry](bridge, "fdbTable")
 	VethPair    = opaque("pkg/tcpip/link/veth.Endpoint", "veth", "*veth")
 	NestedLink  = field[stack.LinkEndpoint]("pkg/tcpip/link/nested.Endpoint", "child")

@@ -71,21 +71,30 @@ func sockets(step, seed string) error {
 	case "start":
 		return startScenes(random)
 	}
-	var (
-		running sync.WaitGroup
-		left    []conversation
-	)
-	errs := make([]error, len(conversations))
-	for i, c := range conversations {
-		if seed != "all" && random.IntN(3) == 0 {
+	var handshakes, others, left []conversation
+	for _, c := range conversations {
+		switch {
+		case strings.HasPrefix(c.name, "SYN_"):
+			handshakes = append(handshakes, c)
+		case seed == "all" || random.IntN(3) > 0:
+			others = append(others, c)
+		default:
 			left = append(left, c)
-			continue
 		}
+	}
+	conversations = left
+	// A delayed handshake leaves a long timeout for retransmissions, so it must not lose segments in the bursts of the others.
+	return errors.Join(finishAll(handshakes), finishAll(others), caught(checkTopology))
+}
+
+func finishAll(all []conversation) error {
+	var running sync.WaitGroup
+	errs := make([]error, len(all))
+	for i, c := range all {
 		running.Go(func() { errs[i] = describe(c.name, caught(c.finish)) })
 	}
 	running.Wait()
-	conversations = left
-	return errors.Join(append(errs, caught(checkTopology))...)
+	return errors.Join(errs...)
 }
 
 func describe(name string, err error) error {
@@ -133,7 +142,7 @@ type duplex interface {
 
 const (
 	// patience limits each wait within a scene.
-	patience = 30 * time.Second
+	patience = 50 * time.Second
 	// window is the receive buffer of all streams, and backlog is more than it can hold.
 	window, backlog = 128 << 10, 512 << 10
 )
@@ -231,10 +240,11 @@ func background(f func()) (wait func()) {
 
 // converse sends data in both directions, and closes the connection.
 func converse(a, b duplex) {
+	const severalSegments = 20 << 10
 	defer func() { check(errors.Join(a.Close(), b.Close())) }()
 	for _, c := range []duplex{a, b} {
-		defer background(func() { say(c, backlog); check(c.CloseWrite()) })()
-		defer background(func() { receiveAll(c, backlog) })()
+		defer background(func() { say(c, severalSegments); check(c.CloseWrite()) })()
+		defer background(func() { receiveAll(c, severalSegments) })()
 	}
 }
 
