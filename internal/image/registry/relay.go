@@ -112,10 +112,10 @@ func download(ctx context.Context, via http.RoundTripper, r *http.Request, at na
 	return (&http.Client{Transport: via}).Do(req) //nolint:gosec // as above
 }
 
-func copyHeaders(to, from http.Header, names ...string) {
-	for _, name := range names {
-		if values := from.Values(name); values != nil {
-			to[name] = values
+func copyHeaders(to, from http.Header, keys ...string) {
+	for _, key := range keys {
+		if values := from.Values(key); values != nil {
+			to[key] = values
 		}
 	}
 }

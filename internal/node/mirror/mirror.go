@@ -76,13 +76,15 @@ func (c *connections) track(conn net.Conn, state http.ConnState) {
 	guest := guestOf(conn.RemoteAddr().String())
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if state == http.StateNew {
+	switch state {
+	case http.StateNew:
 		if c.open[guest]++; c.open[guest] > maxConnections {
 			_ = conn.Close() // the server then reports StateClosed
 		}
-	} else if state == http.StateClosed {
+	case http.StateClosed:
 		if c.open[guest]--; c.open[guest] == 0 {
 			delete(c.open, guest)
 		}
+	case http.StateActive, http.StateIdle, http.StateHijacked:
 	}
 }
