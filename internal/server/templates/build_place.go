@@ -34,41 +34,47 @@ func isPlain(msg *agentv1.BuildRequest) bool {
 	return len(msg.GetSources()) > 0 && len(msg.GetSteps()) == 0 && msg.GetStartCommand()+msg.GetReadyCommand() == ""
 }
 
+// featuresOf returns what a build needs from its node.
+func featuresOf(msg *agentv1.BuildRequest) (needs *types.Compatibility) {
+	if msg.GetEgress() != nil {
+		needs = needs.Needing(types.FeatureEgressRules)
+	}
+	if msg.GetImageMode() != "" {
+		needs = needs.Needing(types.FeatureDockerMode)
+	}
+	if recipe.UsesSystemd(msg.GetBaseGuest().GetEnv()) {
+		needs = needs.Needing(types.FeatureSystemd)
+	}
+	if recipe.StartsOnlyDocker(msg.GetBaseGuest().GetEnv()) {
+		needs = needs.Needing(types.FeatureDockerService)
+	}
+	for _, s := range msg.GetSteps() {
+		if s.GetType() == recipe.Env && slices.Contains(s.GetArgs(), recipe.ServicesVariable) && slices.Contains(s.GetArgs(), recipe.ServicesSystemd) {
+			needs = needs.Needing(types.FeatureSystemd)
+		}
+		if recipe.StartsOnlyDocker(recipe.Step{Type: s.GetType(), Args: s.GetArgs()}.Variables()) {
+			needs = needs.Needing(types.FeatureDockerService)
+		}
+		if (recipe.Step{Type: s.GetType(), Args: s.GetArgs()}).HasNewModifiers() {
+			needs = needs.Needing(types.FeatureModifiers)
+		}
+		if recipe.IsExtended(s.GetType()) {
+			needs = needs.Needing(types.FeatureBuildStages)
+		}
+		if msg.GetSdk() && (recipe.Step{Type: s.GetType(), Args: s.GetArgs()}).SetsBuildOnly(msg.GetBuildEnv()) {
+			needs = needs.Needing(types.FeatureBuildEnv)
+		}
+	}
+	return needs
+}
+
 // candidates returns the nodes that can run a build, in the scheduler's order.
 func (bd *builder) candidates(msg *agentv1.BuildRequest, evenIfFull bool) ([]scheduler.Verdict, error) {
 	engine := types.Engine(msg.GetEngine())
 	ask := scheduler.Request{Project: types.ParseProject(msg.GetCache()), Image: msg.GetBaseImageDigest(), Engine: engine.NodeCapability()}
 	ask.AnyProject = msg.GetShared() && bd.cluster.Nodes.AllDedicated() // the build's OnlyFor then limits its use
 	ask.Sample, ask.IgnoreDiskPressure = buildSample, evenIfFull
-	if msg.GetEgress() != nil {
-		ask.MadeOn = ask.MadeOn.Needing(types.FeatureEgressRules)
-	}
-	if msg.GetImageMode() != "" {
-		ask.MadeOn = ask.MadeOn.Needing(types.FeatureDockerMode)
-	}
-	if recipe.UsesSystemd(msg.GetBaseGuest().GetEnv()) {
-		ask.MadeOn = ask.MadeOn.Needing(types.FeatureSystemd)
-	}
-	if recipe.StartsOnlyDocker(msg.GetBaseGuest().GetEnv()) {
-		ask.MadeOn = ask.MadeOn.Needing(types.FeatureDockerService)
-	}
-	for _, s := range msg.GetSteps() {
-		if s.GetType() == recipe.Env && slices.Contains(s.GetArgs(), recipe.ServicesVariable) && slices.Contains(s.GetArgs(), recipe.ServicesSystemd) {
-			ask.MadeOn = ask.MadeOn.Needing(types.FeatureSystemd)
-		}
-		if recipe.StartsOnlyDocker(recipe.Step{Type: s.GetType(), Args: s.GetArgs()}.Variables()) {
-			ask.MadeOn = ask.MadeOn.Needing(types.FeatureDockerService)
-		}
-		if (recipe.Step{Type: s.GetType(), Args: s.GetArgs()}).HasNewModifiers() {
-			ask.MadeOn = ask.MadeOn.Needing(types.FeatureModifiers)
-		}
-		if recipe.IsExtended(s.GetType()) {
-			ask.MadeOn = ask.MadeOn.Needing(types.FeatureBuildStages)
-		}
-		if msg.GetSdk() && (recipe.Step{Type: s.GetType(), Args: s.GetArgs()}).SetsBuildOnly(msg.GetBuildEnv()) {
-			ask.MadeOn = ask.MadeOn.Needing(types.FeatureBuildEnv)
-		}
-	}
+	ask.MadeOn = featuresOf(msg)
 	decision := bd.cluster.Nodes.Place(ask, time.Now())
 	if len(decision.Candidates) == 0 && !engine.RunsBuildSteps() && msg.GetStartCommand() == "" && msg.GetReadyCommand() == "" { // only these need the engine
 		ask.Engine = ""

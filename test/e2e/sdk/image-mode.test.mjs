@@ -27,7 +27,7 @@ async function build(t, template, log = []) {
   return name
 }
 
-test('an image name is cached in both modes, and has Docker\'s by default', async () => {
+test("an image name is cached in both modes, and has Docker's by default", async () => {
   for (const opts of [{}, e2b, docker])
     await using(Sandbox.create(`docker://${image}`, opts), async s => {
       if (opts !== e2b) assert.equal(await describe(s), unchanged)
@@ -89,8 +89,14 @@ test("Inspect's relative paths start where its commands do, also in E2B's mode",
 })
 
 test("in Docker's mode, only a Docker that a step installed starts, also after a boot", async t => {
-  const stubs = { dockerd: '[ "$1" = --help ] || echo started >>/tmp/docker-starts', docker: '[ -e /tmp/docker-starts ]', setsid: '"$@"' }
-  const install = Object.entries(stubs).map(([name, text]) => `printf '#!/bin/sh\\n%s' '${text}' >/usr/bin/${name}; chmod 755 /usr/bin/${name}`)
+  const stubs = {
+    dockerd: '[ "$1" = --help ] || echo started >>/tmp/docker-starts',
+    docker: '[ -e /tmp/docker-starts ]',
+    setsid: '"$@"',
+  }
+  const install = Object.entries(stubs).map(
+    ([name, text]) => `printf '#!/bin/sh\\n%s' '${text}' >/usr/bin/${name}; chmod 755 /usr/bin/${name}`,
+  )
   const from = () => Template().fromImage(image).setEnvs({ CLOISTER_IMAGE_MODE: 'docker' })
   const log = []
   const host = await build(t, from().runCmd(`mkdir -p /usr/bin; ${install.join('; ')}`, { user: 'root' }), log)
