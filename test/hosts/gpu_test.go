@@ -240,7 +240,7 @@ func TestGPUSaves(t *testing.T) {
 			return err
 		}
 		req.Header = http.Header{"E2b-Sandbox-Id": {busy}, "E2b-Sandbox-Port": {"8000"}}
-		if resp, err := http.DefaultClient.Do(req); err == nil {
+		if resp, err := (&http.Client{Timeout: time.Minute}).Do(req); err == nil {
 			_ = resp.Body.Close()
 		}
 		if s, err := u.api.GetSandbox(t.Context(), busy); err != nil || s.State != "running" {

@@ -114,7 +114,7 @@ func (dc commands) succeed(c *cobra.Command, previous *handover.Predecessor) err
 		return err
 	}
 	r.Node = r.Node && (!r.Server || s.start.Command != "server")
-	if r.Node && len(s.Config.GPUs) > 0 {
+	if r.Node && len(s.GPUs) > 0 {
 		if _, err := daemon.CheckGPUs(c.Context(), s.Config); errors.Is(err, errdefs.ErrInvalid) { // a broken driver must not prevent an upgrade
 			return err
 		}

@@ -94,10 +94,8 @@ func (dc commands) start(c *cobra.Command, f *startFlags, s *settings, roles fun
 	if err := needRoot(c, r); err != nil {
 		return err
 	}
-	if r.Node && f.detach && c.Flags().Changed("gpus") && len(s.Config.GPUs) > 0 { // the daemon would start without them, and only log why
-		if _, err := daemon.CheckGPUs(ctx, s.Config); err != nil {
-			return err
-		}
+	if err := checkGPUFlag(c, f, s); err != nil {
+		return err
 	}
 	if f.service {
 		if err := dc.checkService(ctx, s); err != nil {
@@ -113,6 +111,14 @@ func (dc commands) start(c *cobra.Command, f *startFlags, s *settings, roles fun
 		return dc.detach(c, f, s)
 	}
 	return dc.startForeground(c, s, r, f.events)
+}
+
+// checkGPUFlag rejects a background start with unusable GPUs in --gpus. The daemon would start without them, and only log why.
+func checkGPUFlag(c *cobra.Command, f *startFlags, s *settings) (err error) {
+	if f.detach && c.Flags().Changed("gpus") && len(s.GPUs) > 0 {
+		_, err = daemon.CheckGPUs(c.Context(), s.Config)
+	}
+	return err
 }
 
 // detach starts the daemon in the background. Only `up` fails without a template: the installer and a restore use `run`, and add the templates

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -92,7 +93,7 @@ func sandboxTable(w io.Writer, all []client.Sandbox, nodes command.NodesByID) {
 			cells = append(cells, engineText(&s))
 		}
 		if gpus {
-			cells = append(cells, fmt.Sprint(s.Resources.GPUs))
+			cells = append(cells, strconv.FormatInt(s.Resources.GPUs, 10))
 		}
 		if causes {
 			cells = append(cells, command.OrDash(causeText(&s)))

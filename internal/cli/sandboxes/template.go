@@ -75,7 +75,7 @@ func templateTable(w io.Writer, list []client.Template) {
 			command.SizeOrDash(b.Resources.DiskBytes), command.SizeOrDash(b.ImageBytes), command.SizeOrDash(b.AddedBytes), command.SizeOrDash(b.CheckpointBytes),
 			command.OrDash(strings.Join(slices.Sorted(maps.Keys(t.Tags)), ",")), command.Ago(t.UpdatedAt), command.OrDash(newestError(t)),
 		)
-		return append(cells, fmt.Sprint(b.Resources.GPUs))[:len(head)]
+		return append(cells, strconv.FormatInt(b.Resources.GPUs, 10))[:len(head)]
 	})
 }
 

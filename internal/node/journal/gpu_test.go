@@ -36,7 +36,8 @@ func TestNoGPUIsClaimedTwice(t *testing.T) {
 	j, live, random := openAt(t, path, opt), map[types.SandboxID]Record{}, rand.New(rand.NewPCG(1, 2))
 	var order []types.SandboxID
 	for step := range 1500 {
-		free, r, err := 4-j.Totals().Allocated.Resources.GPUs, j.newRecord(), error(nil)
+		var err error
+		free, r := 4-j.Totals().Allocated.Resources.GPUs, j.newRecord()
 		switch {
 		case step%200 == 199:
 			if err := j.Close(); err != nil {

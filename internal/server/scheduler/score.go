@@ -9,20 +9,7 @@ import (
 
 // evaluate filters a node and scores it. The filters are ordered so that the most useful reason is reported.
 func (p *rules) evaluate(n *Node, r *Request) Verdict {
-	v := Verdict{
-		Node: n.ID, Name: n.Name, Want: r.Resources, State: n.State, Creating: n.Creating, Warm: n.Warm, Sandboxes: n.Sandboxes,
-		Limit: p.limit(n.Capacity), Problem: n.Problem,
-	}
-	v.Free = v.Limit.Sub(n.Allocated)
-	if r.VMs != nil {
-		r.VMs.ByNode[n.ID].narrow(&v)
-	} else if r.Resources.MemoryBytes > 0 { // not a volume or a paused sandbox
-		v.MaxSandboxes, v.RunQueue = n.MaxSandboxes, n.RunQueue
-		v.Slowdown, v.Arriving = n.slowdown(), n.arriving(r.Now)
-	}
-	if r.Resources.MemoryBytes == 0 { // interrupted sandboxes can overbook a node that has room for files
-		v.Free.MilliCPU, v.Free.MemoryBytes = max(0, v.Free.MilliCPU), max(0, v.Free.MemoryBytes)
-	}
+	v := p.measure(n, r)
 	taint, against := untolerated(n.Taints, r.Tolerations)
 	missing, lacks := r.Selector.missing(n.Labels)
 	hasImage, noGPU := n.hasImage(r.Image), n.lacksGPUs(r)
@@ -58,6 +45,25 @@ func (p *rules) evaluate(n *Node, r *Request) Verdict {
 	}
 	if v.Rejection == Accepted {
 		p.score(n, r, &v, against, hasImage)
+	}
+	return v
+}
+
+// measure returns a verdict that has only the node's numbers.
+func (p *rules) measure(n *Node, r *Request) Verdict {
+	v := Verdict{
+		Node: n.ID, Name: n.Name, Want: r.Resources, State: n.State, Creating: n.Creating, Warm: n.Warm, Sandboxes: n.Sandboxes,
+		Limit: p.limit(n.Capacity), Problem: n.Problem,
+	}
+	v.Free = v.Limit.Sub(n.Allocated)
+	if r.VMs != nil {
+		r.VMs.ByNode[n.ID].narrow(&v)
+	} else if r.Resources.MemoryBytes > 0 { // not a volume or a paused sandbox
+		v.MaxSandboxes, v.RunQueue = n.MaxSandboxes, n.RunQueue
+		v.Slowdown, v.Arriving = n.slowdown(), n.arriving(r.Now)
+	}
+	if r.Resources.MemoryBytes == 0 { // interrupted sandboxes can overbook a node that has room for files
+		v.Free.MilliCPU, v.Free.MemoryBytes = max(0, v.Free.MilliCPU), max(0, v.Free.MemoryBytes)
 	}
 	return v
 }
