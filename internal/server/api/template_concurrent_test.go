@@ -104,7 +104,7 @@ func TestOnlyIdenticalBuildsMerge(t *testing.T) {
 			t.Fatalf("%s did not run", body)
 		}
 	}
-	larger := decode[sdkBuild](t, c.ok(t, "POST", "/v3/templates", `{"name":"app","memoryMB":1024}`))
+	larger := decode[sdkBuild](t, c.ok(t, "POST", "/v3/templates", `{"name":"app","memoryMB":2048}`))
 	c.ok(t, "POST", "/v2"+larger.path(), fromImageA)
 	if n := len(cluster.Node.Requests()); n != 8 {
 		t.Errorf("%d builds ran, want 8", n)
