@@ -12,6 +12,7 @@ import (
 
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/sentryproto"
+	"github.com/cloister-dev/cloister/internal/lib/durable"
 )
 
 const (
@@ -67,7 +68,7 @@ func retainTrace(dir string, id types.SandboxID, trace []byte) (string, error) {
 	for _, f := range files[:max(0, len(files)+1-maxCrashes)] {
 		err = errors.Join(err, os.RemoveAll(filepath.Join(dir, f.Name())))
 	}
-	if writeErr := os.WriteFile(path, trace, fileMode); writeErr != nil {
+	if writeErr := durable.Write(path, trace, fileMode); writeErr != nil {
 		return "", errors.Join(err, writeErr)
 	}
 	return path, err
