@@ -37,8 +37,8 @@ func TestAuditCSV(t *testing.T) {
 func TestUsageCSV(t *testing.T) {
 	var out strings.Builder
 	day := time.Date(2026, 3, 2, 0, 0, 0, 0, time.UTC).Format(time.DateOnly)
-	err := usageCSV(&out, []client.Usage{{Day: day, Project: "=course", SandboxHours: 1.5, CPUHours: 3, UsedCPUHours: 0.25, Created: 2}})
-	if want := "2026-03-02,1.5000,3.0000,0.0000,0.0000,2,0,'=course,0.2500\n"; err != nil || !strings.HasSuffix(out.String(), want) {
+	err := usageCSV(&out, []client.Usage{{Day: day, Project: "=course", SandboxHours: 1.5, CPUHours: 3, UsedCPUHours: 0.25, GPUHours: 0.5, Created: 2}})
+	if want := "2026-03-02,1.5000,3.0000,0.0000,0.0000,2,0,'=course,0.2500,0.5000\n"; err != nil || !strings.HasSuffix(out.String(), want) {
 		t.Errorf("%v\n%s\nwant %s", err, out.String(), want)
 	}
 }
