@@ -68,6 +68,7 @@ type Server struct {
 	reaper   *reaper
 	procs    *processes
 	calls    calls
+	uploads  fileLocks
 	watchers *watchers
 	cpu      cpuMeter
 	idle     idleReleaser

@@ -41,6 +41,7 @@ type upload struct {
 	account  *account
 	path     string // from the query, "" for none
 	settings *settings
+	locks    *fileLocks
 	metadata map[string]string
 	buf      []byte
 	done     []written
@@ -76,7 +77,7 @@ func (s *Server) newUpload(r *http.Request) (*upload, error) {
 	if err != nil {
 		return nil, err
 	}
-	u := &upload{account: a, path: query.Get("path"), settings: set}
+	u := &upload{account: a, path: query.Get("path"), settings: set, locks: &s.uploads}
 	u.metadata, err = metadataOf(r.Header)
 	return u, err
 }
@@ -206,67 +207,76 @@ func (u *upload) file(name string, size int64, content func(io.Writer) error) er
 	if err := makeDirs(filepath.Dir(path), u.account); err != nil {
 		return err
 	}
-	f, fresh, err := u.create(path)
-	if err != nil {
-		return err
-	}
-	err = u.fill(f, size, content)
-	if closeErr := f.Close(); err == nil {
-		err = closeErr
-	}
-	if err == nil && (!fresh || len(u.metadata) > 0) {
-		err = replaceMetadata(path, u.metadata)
-	}
-	if err != nil {
-		if fresh {
-			_ = os.Remove(path) //nolint:gosec // It was just created.
-		}
-		return err
-	}
-	u.done = append(u.done, written{Path: path, Name: filepath.Base(path), Type: "file", Metadata: u.metadata})
-	return nil
-}
-
-// create opens a file for writing. An existing file is truncated, so that it retains its mode and hard links.
-func (u *upload) create(path string) (f *os.File, fresh bool, err error) {
-	const flags = os.O_WRONLY | unix.O_NONBLOCK                    // do not block on a FIFO
-	f, err = os.OpenFile(path, flags|os.O_CREATE|os.O_EXCL, 0o666) //nolint:gosec // Any path of the sandbox may be written; the umask applies.
-	if fresh = err == nil; !fresh && errors.Is(err, fs.ErrExist) {
-		f, err = os.OpenFile(path, flags|os.O_CREATE|os.O_TRUNC, 0o666) //nolint:gosec // As above.
-	}
-	if err != nil {
-		if info, statErr := os.Stat(path); statErr == nil && info.IsDir() { //nolint:gosec // As above.
-			return nil, false, httpErrorf(http.StatusBadRequest, "path '%s' is a directory", path)
-		}
-		return nil, false, err
-	}
-	info, err := f.Stat()
-	if err == nil && !info.Mode().IsRegular() {
-		err = httpErrorf(http.StatusBadRequest, "path '%s' is not a regular file", path)
-	}
-	if err != nil {
-		_ = f.Close()
-		return nil, false, err
-	}
-	return f, fresh, nil
-}
-
-func (u *upload) fill(f *os.File, size int64, content func(io.Writer) error) error {
-	if size > 0 {
-		if err := checkSpace(f, size); err != nil {
-			return err
-		}
-	}
-	if os.Getuid() == 0 {
-		if err := f.Chown(int(u.account.uid), int(u.account.gid)); err != nil {
-			return err
-		}
-	}
-	err := content(f)
+	err = u.write(path, size, content)
 	if broken := (*brokenBodyError)(nil); errors.As(err, &broken) {
 		return httpErrorf(http.StatusBadRequest, "%v", broken)
 	}
+	if err == nil {
+		u.done = append(u.done, written{Path: path, Name: filepath.Base(path), Type: "file", Metadata: u.metadata})
+	}
 	return err
+}
+
+// write fills a new file directly. An existing one changes only after content has succeeded.
+func (u *upload) write(path string, size int64, content func(io.Writer) error) error {
+	lock, release := u.locks.get(path)
+	defer release()
+	lock.Lock()
+	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o666) //nolint:gosec // Any path of the sandbox may be written; the umask applies.
+	if err == nil {
+		lock.creator = f
+	}
+	lock.Unlock()
+	if err == nil {
+		return u.fill(newFile{f, lock}, size, content)
+	}
+	switch info, statErr := os.Stat(path); { //nolint:gosec // As above.
+	case statErr == nil && info.IsDir():
+		return httpErrorf(http.StatusBadRequest, "path '%s' is a directory", path)
+	case statErr == nil && !info.Mode().IsRegular():
+		return httpErrorf(http.StatusBadRequest, "path '%s' is not a regular file", path)
+	case !errors.Is(err, fs.ErrExist):
+		return err
+	}
+	s := &spool{target: path, expected: size}
+	defer s.remove()
+	if err := content(s); err != nil {
+		return err
+	}
+	return u.overwrite(lock, s)
+}
+
+// fill writes and closes a new file. It removes the file if that fails.
+func (u *upload) fill(f newFile, size int64, content func(io.Writer) error) error {
+	err := checkSpace(f.file, size)
+	if err == nil {
+		err = u.own(f.file)
+	}
+	if err == nil {
+		err = content(f)
+	}
+	if closeErr := f.file.Close(); err == nil {
+		err = closeErr
+	}
+	f.lock.Lock()
+	defer f.lock.Unlock()
+	if f.lock.creator != f.file {
+		return err
+	}
+	if err == nil && len(u.metadata) > 0 {
+		err = replaceMetadata(f.file.Name(), u.metadata)
+	}
+	if err != nil {
+		_ = os.Remove(f.file.Name()) //nolint:gosec // It was just created.
+	}
+	return err
+}
+
+func (u *upload) own(f *os.File) error {
+	if os.Getuid() != 0 {
+		return nil
+	}
+	return f.Chown(int(u.account.uid), int(u.account.gid))
 }
 
 // copyThrough fills the whole buffer before each write, because system calls are expensive in a sandbox.
@@ -297,6 +307,9 @@ func fillBuffer(src io.Reader, buf []byte) (n int, err error) {
 
 // checkSpace rejects an upload early if it cannot fit.
 func checkSpace(f *os.File, size int64) error {
+	if size <= 0 {
+		return nil
+	}
 	conn, err := f.SyscallConn()
 	if err != nil {
 		return err

@@ -278,6 +278,9 @@ func (w *watcher) event(wd int32, mask, cookie uint32, name string) error {
 	if name == "" && dir != "" {
 		return nil // a subdirectory's event about itself, which its parent also reports
 	}
+	if strings.HasPrefix(name, spoolPrefix) {
+		return nil
+	}
 	rel := filepath.Join(dir, name)
 	isDir := mask&unix.IN_ISDIR != 0
 	switch {
