@@ -2,7 +2,6 @@ package guestcmd
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"io/fs"
@@ -13,7 +12,6 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/cloister-dev/cloister/internal/cli/command"
-	"github.com/cloister-dev/cloister/internal/lib/sparse"
 	"github.com/cloister-dev/cloister/internal/rpc/gen/envd/filesystem"
 )
 
@@ -121,7 +119,7 @@ func (c *Copier) CopyIn(ctx context.Context, local, remote string) error {
 // CopyOut downloads a file or directory to a local path.
 func (c *Copier) CopyOut(ctx context.Context, remote, local string) error {
 	if local == stream {
-		return c.Guest.Download(ctx, remote, func() (io.Writer, error) { return c.Out, nil })
+		return c.download(ctx, remote)(c.Out)
 	}
 	if remote == "" {
 		remote = "." // the user's home
@@ -137,37 +135,14 @@ func (c *Copier) CopyOut(ctx context.Context, remote, local string) error {
 		if strings.HasSuffix(local, "/") {
 			return fmt.Errorf("directory %s does not exist: create it, or omit the trailing slash to use that name for the file", local)
 		}
-		return c.copyFileOut(ctx, remote, local, perm(e))
+		return writeLocal(local, perm(e), c.download(ctx, remote))
 	}
 	return c.copyTreeOut(ctx, remote, local, perm(e))
 }
 
-func (c *Copier) copyFileOut(ctx context.Context, remote, local string, mode os.FileMode) error {
-	return c.download(ctx, remote, func() (*os.File, error) {
-		return os.OpenFile(local, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, mode) //nolint:gosec // the path comes from the user
-	})
-}
-
-// download writes a remote file to the one that open creates. It calls open only once the download has started. Regular files are written
-// sparsely.
-func (c *Copier) download(ctx context.Context, remote string, open func() (*os.File, error)) error {
-	var f *os.File
-	var holes *sparse.Writer
-	err := c.Guest.Download(ctx, remote, func() (_ io.Writer, err error) {
-		if f, err = open(); err != nil {
-			return nil, err
-		}
-		if info, err := f.Stat(); err != nil || !info.Mode().IsRegular() {
-			return f, err
-		}
-		holes = &sparse.Writer{File: f}
-		return holes, nil
-	})
-	if holes != nil {
-		err = errors.Join(err, holes.End())
+// download returns a function that writes out a remote file.
+func (c *Copier) download(ctx context.Context, remote string) func(io.Writer) error {
+	return func(w io.Writer) error {
+		return c.Guest.Download(ctx, remote, func() (io.Writer, error) { return w, nil })
 	}
-	if f != nil {
-		err = errors.Join(err, f.Close())
-	}
-	return err
 }

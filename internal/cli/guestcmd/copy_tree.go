@@ -208,7 +208,5 @@ func (c *Copier) copyFileInto(ctx context.Context, root *os.Root, e *filesystem.
 	if err := root.MkdirAll(filepath.Dir(rel), 0o755); err != nil {
 		return err
 	}
-	return c.download(ctx, e.GetPath(), func() (*os.File, error) {
-		return root.OpenFile(rel, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, perm(e))
-	})
+	return replaceFile(root, rel, perm(e), c.download(ctx, e.GetPath()))
 }

@@ -12,8 +12,6 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
-
-	"github.com/cloister-dev/cloister/internal/lib/sparse"
 )
 
 // treeFiles is implemented by Files that transfer a directory as one tar stream.
@@ -166,9 +164,8 @@ func (c *Copier) unpackOne(root *os.Root, h *tar.Header, from io.Reader) error {
 		c.Skipped++
 		return nil
 	}
-	f, err := root.OpenFile(h.Name, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, fs.FileMode(h.Mode)&fs.ModePerm) //nolint:gosec // 9 bits
-	if err != nil {
+	return replaceFile(root, h.Name, h.FileInfo().Mode().Perm(), func(w io.Writer) error {
+		_, err := io.Copy(w, from)
 		return err
-	}
-	return errors.Join(sparse.Copy(f, from), f.Close())
+	})
 }

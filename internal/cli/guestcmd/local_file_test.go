@@ -1,0 +1,89 @@
+package guestcmd
+
+import (
+	"archive/tar"
+	"bytes"
+	"context"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"testing"
+	"testing/iotest"
+
+	"github.com/cloister-dev/cloister/internal/rpc/gen/envd/filesystem"
+)
+
+// oneFile has a directory /d with a file f, whose download ends with err.
+type oneFile struct {
+	Files
+	err error
+}
+
+func (oneFile) Stat(_ context.Context, remote string) (*filesystem.EntryInfo, error) {
+	if remote == "/d/f" {
+		return &filesystem.EntryInfo{Path: remote, Type: filesystem.FileType_FILE_TYPE_FILE, Mode: 0o644}, nil
+	}
+	return &filesystem.EntryInfo{Path: remote, Type: filesystem.FileType_FILE_TYPE_DIRECTORY, Mode: 0o755}, nil
+}
+
+func (g oneFile) List(ctx context.Context, _ string, _ uint32) (string, []*filesystem.EntryInfo, error) {
+	e, err := g.Stat(ctx, "/d/f")
+	return "/d", []*filesystem.EntryInfo{e}, err
+}
+
+func (g oneFile) Download(_ context.Context, _ string, open func() (io.Writer, error)) error {
+	w, err := open()
+	if err != nil {
+		return err
+	}
+	_, _ = io.WriteString(w, "new")
+	return g.err
+}
+
+// oneFileVolume sends the directory as a tar stream.
+type oneFileVolume struct {
+	oneFile
+	treeFiles
+}
+
+func (g oneFileVolume) Tree(context.Context, string) (io.ReadCloser, error) {
+	var b bytes.Buffer
+	w := tar.NewWriter(&b)
+	_ = w.WriteHeader(&tar.Header{Name: "f", Mode: 0o644, Size: 3})
+	_, _ = io.WriteString(w, "new")
+	if g.err != nil {
+		b.Truncate(b.Len() - 1)
+		return io.NopCloser(io.MultiReader(&b, iotest.ErrReader(g.err))), nil
+	}
+	return io.NopCloser(&b), w.Close()
+}
+
+func TestDownloadReplacesFileOnlyWhenComplete(t *testing.T) {
+	for end, want := range map[error]string{nil: "new", context.Canceled: "original"} {
+		for _, c := range []struct {
+			guest         Files
+			remote, local string
+		}{
+			{oneFile{err: end}, "/d/f", "f"},
+			{oneFile{err: end}, "/d/f", "link"},
+			{oneFile{err: end}, "/d/.", "."},
+			{oneFileVolume{oneFile: oneFile{err: end}}, "/d/.", "."},
+		} {
+			dir := t.TempDir()
+			file := filepath.Join(dir, "f")
+			if os.WriteFile(file, []byte("original"), 0o600) != nil || os.Symlink("f", filepath.Join(dir, "link")) != nil {
+				t.Fatal("the files were not created")
+			}
+			err := (&Copier{Guest: c.guest}).CopyOut(t.Context(), c.remote, filepath.Join(dir, c.local))
+			got, _ := os.ReadFile(file)
+			left, _ := os.ReadDir(dir)
+			if (err == nil) != (end == nil) || string(got) != want || len(left) != 2 {
+				t.Errorf("%+v: %v; the file has %q, and its directory %v", c, err, got, left)
+			}
+			if info, err := os.Stat(file); err != nil || info.Mode() != fs.FileMode(0o600) {
+				t.Errorf("%+v: %v, %v", c, info, err)
+			}
+		}
+	}
+}
