@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/cloister-dev/cloister/internal/guest/interpreter"
+	"github.com/cloister-dev/cloister/internal/guest/sshd/private"
 )
 
 const (
@@ -65,7 +66,12 @@ func (s *Server) dialLoopback(r *http.Request) (net.Conn, error) {
 	}
 	var refused []error
 	for _, host := range hosts {
-		c, err := (&net.Dialer{}).DialContext(ctx, "tcp", net.JoinHostPort(host, strconv.FormatUint(port, 10)))
+		address := net.JoinHostPort(host, strconv.FormatUint(port, 10))
+		c, err := (&net.Dialer{}).DialContext(ctx, "tcp", address)
+		if err == nil && private.Is(context.WithoutCancel(ctx), address) {
+			_ = c.Close()
+			return nil, httpErrorf(http.StatusBadGateway, "port %d is a remote forward of SSH, which only the sandbox can use", port)
+		}
 		if err == nil {
 			return c, nil
 		}

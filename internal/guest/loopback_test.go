@@ -8,6 +8,8 @@ import (
 	"net/http"
 	"strings"
 	"testing"
+
+	"github.com/cloister-dev/cloister/internal/guest/sshd/private"
 )
 
 // echo serves one connection on addr. It sends a greeting first, and then echoes its input until EOF.
@@ -104,5 +106,19 @@ func TestShutdownClosesLoopback(t *testing.T) {
 	}
 	if _, err := io.ReadFull(r, make([]byte, len("hello "))); err != nil {
 		t.Error(err)
+	}
+}
+
+func TestLoopbackRefusesPrivatePorts(t *testing.T) {
+	a := newAgent(t)
+	ln, err := private.Listen(t.Context(), "localhost:0")
+	must(t, err)
+	_, port, _ := net.SplitHostPort(ln.Addr().String())
+	if _, _, status := a.loopback(t, port, ""); status != http.StatusBadGateway {
+		t.Errorf("a private port: status %d, want 502", status)
+	}
+	must(t, ln.Close())
+	if _, _, status := a.loopback(t, echo(t, ln.Addr().String()), ""); status != http.StatusSwitchingProtocols {
+		t.Errorf("the port's next server: status %d, want 101", status)
 	}
 }

@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"golang.org/x/crypto/ssh"
+
+	"github.com/cloister-dev/cloister/internal/guest/sshd/private"
 )
 
 const dialTimeout = 30 * time.Second
@@ -100,7 +102,7 @@ func (c *connection) listenOnPort(ctx context.Context, r portRequest) (reply []b
 	if slices.Contains(c.reserved, formatPort(r.Port)) {
 		return nil, false
 	}
-	ln, err := (&net.ListenConfig{}).Listen(ctx, "tcp", r.address())
+	ln, err := private.Listen(ctx, r.address())
 	if err != nil {
 		return nil, false
 	}

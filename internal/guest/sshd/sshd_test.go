@@ -10,6 +10,8 @@ import (
 
 	"github.com/pkg/sftp"
 	"golang.org/x/crypto/ssh"
+
+	"github.com/cloister-dev/cloister/internal/guest/sshd/private"
 	"golang.org/x/sys/unix"
 )
 
@@ -133,4 +135,20 @@ func TestSFTPClientThatRequestsNoLimits(t *testing.T) {
 	}
 	_, err = c.Stat(t.TempDir())
 	must(t, err)
+}
+
+func TestRemoteForwardOnLoopbackIsPrivate(t *testing.T) {
+	c := logIn(t, startServer(t)("right"))
+	for host, want := range map[string]bool{"localhost": true, "127.0.0.1": true, "0.0.0.0": false} {
+		ln, err := c.Listen("tcp", host+":0")
+		must(t, err)
+		_, port, _ := net.SplitHostPort(ln.Addr().String())
+		if got := private.Is(t.Context(), "127.0.0.1:"+port); got != want {
+			t.Errorf("a forward on %s: private is %t", host, got)
+		}
+		must(t, ln.Close())
+		if private.Is(t.Context(), "127.0.0.1:"+port) {
+			t.Errorf("the port of a canceled forward on %s is still private", host)
+		}
+	}
 }
