@@ -89,15 +89,19 @@ func (m *Manager) drain() {
 	}
 }
 
-// reap frees the indexes whose links are gone, and deletes links that linger.
+// reap frees the indexes whose links are gone, and deletes links that linger. It also has the guests' tracked connections deleted, which
+// would count toward the limit of all guests for days.
 func (m *Manager) reap() {
 	m.mu.Lock()
 	leaving := slices.Clone(m.released)
 	m.mu.Unlock()
 	gone := make(map[*releasedSlot]bool)
+	var dead []netip.Addr
 	for _, l := range leaving {
 		number, err := m.wire.find(l.index)
-		l.checked++
+		if l.checked++; l.checked == 1 {
+			dead = append(dead, m.plan.guest(l.index))
+		}
 		if err == nil && number != 0 && l.checked > reapAfterTicks {
 			err = m.wire.remove(number)
 		}
@@ -107,6 +111,7 @@ func (m *Manager) reap() {
 		}
 		gone[l] = number == 0
 	}
+	m.CheckPeers(dead...) // at most once per tick, because it lists all tracked connections
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.released = slices.DeleteFunc(m.released, func(l *releasedSlot) bool {

@@ -17,7 +17,7 @@ import (
 // these connections in the host's connection tracking, and has the peers on this node notified.
 
 // CheckPeers resets the connections that guests of this node have with the given members on other nodes, unless they still work.
-// Run does that in the background.
+// It deletes the tracking entries of an address that is gone. Run does that in the background.
 func (m *Manager) CheckPeers(addresses ...netip.Addr) {
 	if len(addresses) == 0 {
 		return
@@ -30,12 +30,9 @@ func (m *Manager) CheckPeers(addresses ...netip.Addr) {
 	m.wakeResets()
 }
 
-// checkOrphans resets the connections of members that exited while no Manager ran, and so were never released. Run does that in the
+// checkOrphans resets the connections of guests that exited while no Manager ran, and so were never released. Run does that in the
 // background.
 func (m *Manager) checkOrphans() error {
-	if !m.fw.hasOverlay() {
-		return nil
-	}
 	var entries []*netlink.ConntrackFlow
 	err := inNamespace(m.host, func() (err error) {
 		entries, err = netlink.ConntrackTableList(netlink.ConntrackTable, unix.AF_INET)
