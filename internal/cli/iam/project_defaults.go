@@ -79,8 +79,8 @@ func (a iamCommands) projectBuildEnv() *cobra.Command {
 		Short: "Set which build variables reach a project's sandboxes",
 		Long: "Set which variables a template retains from a build through E2B's API.\n\n" +
 			"With non-secret, a variable whose name marks a credential, such as GH_TOKEN, exists only during\n" +
-			"the build. New projects have this value. It does not apply to the tasks of Harbor, Inspect and verifiers.\n" +
-			"Existing templates are not affected.",
+			"the build, and so does a URL with a password. This is the default. It does not apply to the\n" +
+			"tasks of Harbor, Inspect and verifiers. Existing templates are not affected.",
 		Example:           "  cloister project build-env default non-secret",
 		Args:              command.Exactly(2, "a project and non-secret, all or none"),
 		ValidArgsFunction: a.Complete(1, command.ProjectNames),

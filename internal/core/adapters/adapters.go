@@ -64,7 +64,7 @@ func (t Template) BuildEnv(project types.SandboxDefaults) string {
 	if t == Task && project.BuildEnv != types.BuildEnvNone {
 		return types.BuildEnvAll
 	}
-	return project.BuildEnv
+	return project.RetainedBuildEnv()
 }
 
 // InheritsSize reports whether a build without a size gets that of the template's previous build. Harbor builds one template in the sizes

@@ -80,6 +80,9 @@ func ParseCreateWait(text string) (time.Duration, error) {
 
 func isDecimal(word string) bool { return strings.Trim(word, "0123456789.") == "" }
 
+// RetainedBuildEnv returns BuildEnv, which a project from before 0.5 lacks.
+func (d SandboxDefaults) RetainedBuildEnv() string { return cmp.Or(d.BuildEnv, BuildEnvNonSecret) }
+
 // CheckBuildEnv validates a new value of SandboxDefaults.BuildEnv. Errors: ErrInvalid.
 func CheckBuildEnv(text string) error {
 	if text != BuildEnvAll && text != BuildEnvNone && text != BuildEnvNonSecret {

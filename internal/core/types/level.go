@@ -57,6 +57,7 @@ const (
 	FeatureDockerService
 	FeatureGPUs
 	FeatureModifiers
+	FeatureBuildLogins
 )
 
 // features has the level that introduced each feature, and a clause that describes an older version.
@@ -97,6 +98,7 @@ var features = [...]struct {
 	FeatureDockerService: {7, "cannot start Docker without the image's other services"},
 	FeatureGPUs:          {7, "knows no GPUs"},
 	FeatureModifiers:     {7, "expands only the modifiers :- and :+"},
+	FeatureBuildLogins:   {7, "would give a password within a URL to sandboxes"},
 }
 
 // Level returns the level that introduced the feature.

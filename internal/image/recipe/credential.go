@@ -2,6 +2,7 @@ package recipe
 
 import (
 	"regexp"
+	"slices"
 	"strings"
 
 	"github.com/cloister-dev/cloister/internal/core/types"
@@ -27,11 +28,11 @@ func IsCredential(name string) bool {
 }
 
 // IsBuildOnly reports whether a template omits the variable of an ENV step. retain is a value of types.SandboxDefaults.BuildEnv.
-func IsBuildOnly(name, retain string) bool {
+func IsBuildOnly(name, value, retain string) bool {
 	if retain == types.BuildEnvNone {
 		return name != ServicesVariable && name != StartOnBootVariable && name != types.ImageModeVariable // they are settings of the template
 	}
-	return retain == types.BuildEnvNonSecret && IsCredential(name)
+	return retain == types.BuildEnvNonSecret && (IsCredential(name) || urlLogin.MatchString(value))
 }
 
 // Variables returns what an ENV step sets, without expansion. It is empty for other steps.
@@ -45,10 +46,15 @@ func (s Step) Variables() map[string]string {
 
 // SetsBuildOnly reports whether the step sets a variable for which IsBuildOnly is true.
 func (s Step) SetsBuildOnly(retain string) bool {
-	for name := range s.Variables() {
-		if IsBuildOnly(name, retain) {
+	for name, value := range s.Variables() {
+		if IsBuildOnly(name, value, retain) {
 			return true
 		}
 	}
 	return false
+}
+
+// SetsLogin reports whether the step sets a variable to a URL with a password.
+func (s Step) SetsLogin() bool {
+	return s.Type == Env && slices.ContainsFunc(s.Args, urlLogin.MatchString)
 }

@@ -11,8 +11,8 @@ import (
 )
 
 func TestBuildVariables(t *testing.T) {
-	const token = "made-up-credential"
-	all := map[string]string{"BASE": "b/more", "GH_TOKEN": token, "DB_PASS": "b", "EXPANDED": "x:b", "PASTED": "x:" + token}
+	const token, url = "made-up-credential", "postgres://ada:b@db/x"
+	all := map[string]string{"BASE": "b/more", "GH_TOKEN": token, "DB_PASS": "b", "EXPANDED": "x:b", "PASTED": "x:" + token, "URL": url}
 	for _, tc := range []struct {
 		sdk         bool
 		retain, log string
@@ -21,7 +21,7 @@ func TestBuildVariables(t *testing.T) {
 		{true, types.BuildEnvNonSecret, "GH_TOKEN is build-only", map[string]string{"BASE": "b/more"}},
 		{true, types.BuildEnvNone, "BASE is build-only", map[string]string{"BASE": "b"}},
 		{true, types.BuildEnvAll, "GH_TOKEN ***", all},
-		{true, "", "cloister project build-env default non-secret", all},
+		{true, types.BuildEnvNonSecret, "URL is build-only", map[string]string{"BASE": "b/more"}},
 		{false, types.BuildEnvNone, "GH_TOKEN ***", all},
 	} {
 		bubble(t, func(m *testHost) {
@@ -34,7 +34,7 @@ func TestBuildVariables(t *testing.T) {
 			}
 			req := withSteps("b-1")
 			req.Sdk, req.BuildEnv, req.Steps = tc.sdk, tc.retain, []*agentv1.BuildStep{
-				{Type: "ENV", Args: []string{"GH_TOKEN", token, "DB_PASS", "b", "PASTED", "x:" + token}},
+				{Type: "ENV", Args: []string{"GH_TOKEN", token, "DB_PASS", "b", "PASTED", "x:" + token, "URL", url}},
 				{Type: "ENV", Args: []string{"BASE", "$BASE/more", "EXPANDED", "x:$DB_PASS"}},
 				{Type: "RUN", Args: []string{"clone " + token}},
 			}

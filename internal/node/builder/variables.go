@@ -40,16 +40,12 @@ func (r *run) classifyVariables(s recipe.Step, after types.GuestSettings, step s
 			continue
 		}
 		public, _ := recipe.Expand(set[name], retained) // after an error it differs too
-		switch {
-		case recipe.IsBuildOnly(name, r.spec.retain) || public != after.Env[name] || r.embedsCredential(public):
+		if recipe.IsBuildOnly(name, public, r.spec.retain) || public != after.Env[name] || r.embedsCredential(public) {
 			r.buildOnly[name] = nil
 			if earlier, ok := retained.Env[name]; ok {
 				r.buildOnly[name] = &earlier
 			}
 			r.bd.info(step, fmt.Sprintf("%s is build-only, because the project's option build-env is %s; to give it to a sandbox, pass it in the create", name, r.spec.retain))
-		case r.spec.retain == "" && recipe.IsCredential(name):
-			r.bd.output("warn", step, fmt.Sprintf("%s looks like a credential, and every sandbox of this template gets it; to make such variables build-only, run `cloister project build-env %s %s`",
-				name, types.Project(r.spec.cache), types.BuildEnvNonSecret))
 		}
 	}
 }

@@ -64,6 +64,9 @@ func featuresOf(msg *agentv1.BuildRequest) (needs *types.Compatibility) {
 		if msg.GetSdk() && (recipe.Step{Type: s.GetType(), Args: s.GetArgs()}).SetsBuildOnly(msg.GetBuildEnv()) {
 			needs = needs.Needing(types.FeatureBuildEnv)
 		}
+		if msg.GetSdk() && msg.GetBuildEnv() == types.BuildEnvNonSecret && (recipe.Step{Type: s.GetType(), Args: s.GetArgs()}).SetsLogin() {
+			needs = needs.Needing(types.FeatureBuildLogins)
+		}
 	}
 	return needs
 }

@@ -181,7 +181,7 @@ func projectToWire(p projects.Project) client.Project {
 		Name: p.Name.String(), Description: p.Description, CreatedAt: p.CreatedAt, CreatedBy: p.CreatedBy,
 		Quota: quotaToWire(p.Quota), Use: useToWire(p.Use), EgressCeiling: (*client.EgressCeiling)(p.Ceiling), CheckpointEvery: p.Defaults.CheckpointEvery,
 		Services: servicesToWire(p.Defaults.Services),
-		Engine:   p.Defaults.Engine, ConvertSaves: p.Defaults.ConvertSaves, CreateWait: p.Defaults.CreateWait, BuildEnv: p.Defaults.BuildEnv, ImageUser: p.Defaults.ImageUser,
+		Engine:   p.Defaults.Engine, ConvertSaves: p.Defaults.ConvertSaves, CreateWait: p.Defaults.CreateWait, BuildEnv: p.Defaults.RetainedBuildEnv(), ImageUser: p.Defaults.ImageUser,
 		ImageMode: string(p.Defaults.ImageMode), ImageNameMode: string(p.Defaults.ModeOfImageNames()), CommandText: p.Defaults.CommandText,
 		RetainPaused: p.Defaults.Retention.Paused.Period, RetainSnapshots: p.Defaults.Retention.Snapshots.Period, RetainTemplates: p.Defaults.Retention.Templates.Period,
 		Sandboxes: p.Sandboxes, Templates: p.Templates, Snapshots: p.Snapshots, Volumes: p.Volumes, Networks: p.Networks, VMs: p.VMs, Images: p.Images, Workshops: p.Workshops, Keys: p.Keys, Users: p.Users,
