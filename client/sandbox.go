@@ -92,7 +92,7 @@ type CreateSandboxRequest struct {
 	TimeoutSeconds int64 `json:"timeout_seconds,omitempty"`
 	// Resources override the template's. A field that is 0 keeps the template's value.
 	Resources     Resources `json:"resources,omitzero"`
-	AllowInternet *bool     `json:"allow_internet,omitempty"` // default true
+	AllowInternet *bool     `json:"allow_internet,omitempty"` // default: true, or the rules of a snapshot
 	// Egress are the outbound rules. With rules, AllowInternet false is the same as denying 0.0.0.0/0.
 	Egress EgressRules `json:"egress,omitzero"`
 	// IdentityTokens has the audience of each token that injected headers can use, by name.

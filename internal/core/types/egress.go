@@ -54,6 +54,18 @@ func NewEgressRules(allow, deny []string, internet bool) (*EgressRules, error) {
 	return r, nil
 }
 
+// WithoutInjection returns rules that allow no more than r without its injection. If r has a proxy, which can refuse anything, they allow
+// nothing.
+func (r *EgressRules) WithoutInjection() *EgressRules {
+	switch {
+	case r != nil && r.Proxied:
+		return NoInternet()
+	case r == nil, len(r.Allow)+len(r.Deny) == 0:
+		return nil
+	}
+	return &EgressRules{Allow: r.Allow, Deny: r.Deny, DNSServers: r.DNSServers}
+}
+
 // Check validates the rules. Errors: ErrInvalid.
 func (r *EgressRules) Check() error {
 	if r == nil {

@@ -220,6 +220,8 @@ type Build struct {
 	// Sources are the candidate image sources. Source is the one that was used.
 	Sources []string `json:"sources,omitempty"`
 	Source  string   `json:"source,omitempty"`
+	// Egress has the outbound rules of a snapshot's source. It is nil in snapshots before 0.7.
+	Egress *EgressRules `json:"egress,omitempty"`
 	// AddsTools marks a build that adds Node.js and compilers to the default template.
 	AddsTools bool `json:"adds_tools,omitempty"`
 	// Secure is set for a snapshot of a sandbox whose agent requires a token.

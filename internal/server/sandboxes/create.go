@@ -57,6 +57,8 @@ type CreateRequest struct {
 	// IdempotencyKey makes a retry return the sandbox from the first request. By identifies the caller, and keys are scoped to it.
 	IdempotencyKey string `json:"IdempotencyKey"`
 	Caller         string `json:"-"`
+	// AsksForInternet means that the caller has set AllowInternet, which then replaces the rules of a snapshot.
+	AsksForInternet bool `json:"-"`
 	// Reserve names the quota that was set aside for the sandbox.
 	Reserve string `json:"-"`
 	// Seat is the value of types.KeySeat, which is ignored in Metadata.
@@ -151,7 +153,7 @@ func (c *Manager) prepare(ctx context.Context, req *CreateRequest) (createSpec, 
 	if resolved.Volumes, err = volumes.WithMetadata(req.Volumes, req.Metadata); err != nil {
 		return createSpec{}, err
 	}
-	if resolved.Egress, err = initialRules(ctx, c.cluster, req, &template); err != nil {
+	if resolved.Egress, err = initialRules(ctx, c.cluster, req, &template, &build); err != nil {
 		return createSpec{}, err
 	}
 	resolved.Metadata = withInterval(req.Metadata, cmp.Or(template.CheckpointEvery, c.cluster.Defaults.Of(types.ScopeOf(ctx).Project()).CheckpointEvery, c.optionalInterval(req.CheckpointEvery)))

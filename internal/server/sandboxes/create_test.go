@@ -331,12 +331,12 @@ func TestMetricsAndLogs(t *testing.T) {
 	if _, err := c.Sandboxes.Metrics(t.Context(), box.ID, now, now.Add(-time.Hour)); !errors.Is(err, errdefs.ErrInvalid) {
 		t.Error(err)
 	}
-	logs, err := c.Sandboxes.Logs(t.Context(), box.ID, time.Time{}, 3)
+	logs, err := c.Sandboxes.Logs(t.Context(), box.ID, time.Time{}, 3, true)
 	if err != nil || len(logs) != 3 {
 		t.Errorf("%+v, %v", logs, err)
 	}
 	for _, limit := range []int{0, -1, 1 << 20} {
-		if _, err := c.Sandboxes.Logs(t.Context(), box.ID, time.Time{}, limit); !errors.Is(err, errdefs.ErrInvalid) {
+		if _, err := c.Sandboxes.Logs(t.Context(), box.ID, time.Time{}, limit, true); !errors.Is(err, errdefs.ErrInvalid) {
 			t.Errorf("limit %d: %v", limit, err)
 		}
 	}

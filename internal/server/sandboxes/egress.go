@@ -36,14 +36,16 @@ func (c *Manager) SetEgress(ctx context.Context, id types.SandboxID, rules *type
 	return box, err
 }
 
-// initialRules returns the rules of a new sandbox: those of the request or else of the template, within the project's ceiling.
-func initialRules(ctx context.Context, cl *cluster.Cluster, req *CreateRequest, t *types.Template) (*types.EgressRules, error) {
+// initialRules returns the rules of a new sandbox: those of the request, the template or the snapshot's source, within the project's ceiling.
+func initialRules(ctx context.Context, cl *cluster.Cluster, req *CreateRequest, t *types.Template, b *types.Build) (*types.EgressRules, error) {
 	limit := cl.Ceilings.Of(types.ScopeOf(ctx).Project())
 	rules, err := limit.Admit(req.Egress, req.Injection.Proxy.Address != "")
 	switch {
 	case req.Egress != nil:
-	case req.AllowInternet:
+	case req.AllowInternet && (req.AsksForInternet || req.Injection.Proxy.Address != ""):
 		rules = limit.Narrow(t.Egress)
+	case req.AllowInternet:
+		rules = limit.Narrow(cmp.Or(t.Egress, b.Egress))
 	default:
 		rules = nil
 	}

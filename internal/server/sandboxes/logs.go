@@ -17,8 +17,8 @@ import (
 const MaxLogEntries = 5000
 
 // Logs returns up to limit log entries of a sandbox from start, oldest first. The log of an ended sandbox is available while its node
-// retains it. Errors: ErrNotFound.
-func (c *Manager) Logs(ctx context.Context, id types.SandboxID, start time.Time, limit int) ([]wire.LogEntry, error) {
+// retains it. The text of commands can contain secrets, so the entries have it only with commandText. Errors: ErrNotFound.
+func (c *Manager) Logs(ctx context.Context, id types.SandboxID, start time.Time, limit int, commandText bool) ([]wire.LogEntry, error) {
 	if limit < 1 || limit > MaxLogEntries {
 		return nil, errdefs.Invalidf("limit %d: must be 1 to %d", limit, MaxLogEntries)
 	}
@@ -41,5 +41,12 @@ func (c *Manager) Logs(ctx context.Context, id types.SandboxID, start time.Time,
 	if err != nil {
 		return nil, fmt.Errorf("get the log of sandbox %s: %w", id, err)
 	}
-	return wire.LogFromWire(resp.GetEntries()), nil
+	entries := wire.LogFromWire(resp.GetEntries())
+	if !commandText {
+		for _, e := range entries {
+			delete(e.Fields, "cmd")
+			delete(e.Fields, "args")
+		}
+	}
+	return entries, nil
 }

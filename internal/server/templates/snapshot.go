@@ -44,6 +44,7 @@ func SnapshotBuild(box types.Sandbox, tag string, p *agentv1.Checkpoint) types.B
 		ID: p.GetId(), State: types.BuildReady, Tags: []string{tag}, ImageDigest: p.GetImageDigest(),
 		Checkpoint: wire.CheckpointKind(p.GetKind()), CheckpointBytes: p.GetBytes(), Resources: wire.ResourcesFromWire(p.GetResources()),
 		Engine: box.Engine, Guest: wire.GuestFromWire(p.GetGuest()), Source: string(box.ID), Secure: box.Secure, CreatedAt: now, FinishedAt: now,
+		Egress: box.OutboundRules().WithoutInjection(),
 	}
 }
 

@@ -33,7 +33,7 @@ func (h *sandboxHandler) logsLegacy(w http.ResponseWriter, r *http.Request) erro
 	if err != nil {
 		return err
 	}
-	entries, err := h.sandboxes.Logs(r.Context(), id, start, int(limit))
+	entries, err := h.sandboxes.Logs(r.Context(), id, start, int(limit), httpio.CallerOf(r).MayUse())
 	if err != nil {
 		return err
 	}
@@ -112,7 +112,7 @@ func (h *sandboxHandler) logs(w http.ResponseWriter, r *http.Request) error {
 	if q.backward {
 		start = time.Time{}
 	}
-	entries, err := h.sandboxes.Logs(r.Context(), id, start, sandboxes.MaxLogEntries)
+	entries, err := h.sandboxes.Logs(r.Context(), id, start, sandboxes.MaxLogEntries, httpio.CallerOf(r).MayUse())
 	if err != nil {
 		return err
 	}

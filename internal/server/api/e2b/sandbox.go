@@ -144,7 +144,7 @@ func (n *newSandbox) request(timeout int64) (sandboxes.CreateRequest, error) {
 		return sandboxes.CreateRequest{}, err
 	}
 	return sandboxes.CreateRequest{
-		Template: n.TemplateID, Metadata: n.Metadata, Env: n.EnvVars, Timeout: life, Resources: size,
+		Template: n.TemplateID, Metadata: n.Metadata, Env: n.EnvVars, Timeout: life, Resources: size, AsksForInternet: internet && n.AllowInternetAccess != nil,
 		AllowInternet: internet && rules == nil, Egress: rules, AutoPause: n.AutoPause, AutoPauseKind: kind(n.AutoPauseMemory),
 		AutoResume: n.AutoResume.Enabled, IdleTimeout: n.IdleTimeout, Ports: ports, Volumes: n.volumes(), Injection: in, IdentityTokens: tokens,
 	}, nil

@@ -202,7 +202,7 @@ CreateSandbox:
     description: "-1 for no timeout."
     default: 300
   resources: Nonzero values override the template's.
-  allow_internet: {default: true}
+  allow_internet: If this is absent, the sandbox has internet access, unless its template or snapshot has outbound rules.
   egress: Outbound rules. With rules, allow_internet false is the same as denying 0.0.0.0/0.
   auto_pause: Pause the sandbox on timeout instead of killing it.
   auto_pause_kind:
@@ -727,7 +727,7 @@ Project:
   checkpoint_every: The default interval between the recovery points of its sandboxes.
   create_wait: How long a create, fork or resume waits for capacity or quota, such as 45s. At most 1h. Absent for no waiting.
   build_env:
-    description: The variables that a template retains from a build through E2B's API. Absent in a project from before 0.5, which retains all.
+    description: The variables that a template retains from a build through E2B's API.
     enum: [non-secret, all, none]
   image_user: Sandboxes that are created from an image name use the image's USER and WORKDIR.
   command_text: The records of new sandboxes store the text of commands.

@@ -272,7 +272,7 @@ func (h *sandboxHandler) create(w http.ResponseWriter, r *http.Request) error {
 	}
 	box, err := h.sandboxes.Create(r.Context(), sandboxes.CreateRequest{
 		Template: body.Template, Metadata: body.Metadata, Env: body.Env, Timeout: life,
-		Resources: types.Resources(body.Resources), Secure: true,
+		Resources: types.Resources(body.Resources), Secure: true, AsksForInternet: internet && body.AllowInternet != nil,
 		AllowInternet: internet, Egress: rules, IdempotencyKey: r.Header.Get("Idempotency-Key"), Caller: httpio.CallerOf(r).KeyID,
 		AutoPause: body.AutoPause, AutoPauseKind: types.CheckpointKind(body.AutoPauseKind),
 		AutoResume: body.AutoResume, IdleTimeout: body.IdleTimeout, Volumes: each(body.Volumes, mountFromWire),
@@ -393,7 +393,7 @@ func (h *sandboxHandler) logs(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
-	entries, err := h.sandboxes.Logs(r.Context(), id, start, int(limit))
+	entries, err := h.sandboxes.Logs(r.Context(), id, start, int(limit), httpio.CallerOf(r).MayUse())
 	if err != nil {
 		return err
 	}

@@ -87,7 +87,7 @@ export default function NewSandbox({ close, template }: { close: () => void; tem
       timeout_seconds: Number(timeout),
       auto_pause: pauses,
       auto_resume: pauses,
-      allow_internet: internet,
+      allow_internet: internet ? undefined : false, // true would replace a snapshot's rules
       metadata: { ...pairs(metadata), ...networkMetadata(more) },
       resources: resourcesOf(more),
       volumes: more.volume ? [{ volume: more.volume, path: more.path.trim() }] : undefined,
