@@ -10,9 +10,9 @@ import (
 
 	"github.com/pkg/sftp"
 	"golang.org/x/crypto/ssh"
+	"golang.org/x/sys/unix"
 
 	"github.com/cloister-dev/cloister/internal/guest/sshd/private"
-	"golang.org/x/sys/unix"
 )
 
 func must(t *testing.T, err error) {

@@ -3620,7 +3620,7 @@ export interface components {
         };
         /** @description A request to create a sandbox. */
         CreateSandbox: {
-            /** @default true */
+            /** @description If this is absent, the sandbox has internet access, unless its template or snapshot has outbound rules. */
             allow_internet?: boolean;
             /** @description Pause the sandbox on timeout instead of killing it. */
             auto_pause?: boolean;
@@ -4710,7 +4710,7 @@ export interface components {
         /** @description A project with its resource counts. */
         Project: {
             /**
-             * @description The variables that a template retains from a build through E2B's API. Absent in a project from before 0.5, which retains all.
+             * @description The variables that a template retains from a build through E2B's API.
              * @enum {string}
              */
             build_env?: "non-secret" | "all" | "none";
