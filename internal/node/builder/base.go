@@ -93,17 +93,35 @@ func baseKey(o *buildSpec) string {
 // fetchBase returns the base image of a build with steps. It reuses a recent pull.
 func (b *Builder) fetchBase(ctx context.Context, bd *build, o *buildSpec) (image.Built, error) {
 	key := baseKey(o)
-	if f, ok := b.base(key); ok && key != "" && !o.force {
-		if im, err := b.images.Get(ctx, f.Digest); err == nil && !im.Damaged {
-			bd.info(stepBase, fmt.Sprintf("CACHED base image %s, fetched at %s", f.Source, f.at.UTC().Format(time.RFC3339)))
-			return f.Built, nil
+	f, cached := b.base(key)
+	if cached = cached && key != "" && !o.force; cached {
+		im, err := b.images.Get(ctx, f.Digest)
+		cached = err == nil && !im.Damaged
+	}
+	req := o.image
+	if cached {
+		req.Sources = preferredTo(f.Source, req.Sources)
+	}
+	if !cached || len(req.Sources) > 0 {
+		im, err := b.images.Build(ctx, req, bd.report)
+		if err == nil && key != "" {
+			b.setBase(key, cachedBase{Built: im, at: time.Now()})
 		}
+		if err == nil || !cached || ctx.Err() != nil {
+			return im, err
+		}
+		bd.output("warn", stepBase, bd.masked(err))
 	}
-	im, err := b.images.Build(ctx, o.image, bd.report)
-	if err == nil && key != "" {
-		b.setBase(key, cachedBase{Built: im, at: time.Now()})
+	bd.info(stepBase, fmt.Sprintf("CACHED base image %s, fetched at %s", f.Source, f.at.UTC().Format(time.RFC3339)))
+	return f.Built, nil
+}
+
+// preferredTo returns the sources that a bootstrap has stood in for. Each build tries them again, because their images differ from it.
+func preferredTo(used string, sources []string) []string {
+	if s, err := image.ParseSource(used); err != nil || s.Kind != image.KindDebian {
+		return nil
 	}
-	return im, err
+	return sources[:max(0, slices.Index(sources, used))]
 }
 
 // pin pins an image until the build finishes. The image is then deleted unless a template uses it.
