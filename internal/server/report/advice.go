@@ -44,7 +44,8 @@ func (b *Builder) addAdvice() {
 		b.advise("cpu", "%s had a command time out at their own CPU limit. Give them more CPUs.", sandboxes(n))
 	}
 	if n := kinds[sandboxrecord.KindDenied]; n > 0 {
-		b.advise("egress", "%s could not reach a destination, most often %s. If the task needs it, allow it.", sandboxes(n), strings.Join(mostFrequent(b.denied), ", "))
+		b.advise("egress", "%s could not reach a destination, most often %s. If the task needs it, allow it. "+
+			"Outbound rules cannot allow a private address or the host: use `cloister project set-services`.", sandboxes(n), strings.Join(mostFrequent(b.denied), ", "))
 	}
 	if n := kinds[sandboxrecord.KindExpired]; n > 0 {
 		b.advise("timeout", "%s expired during a command. Raise the sandbox timeout.", sandboxes(n))
