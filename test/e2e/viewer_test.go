@@ -81,11 +81,11 @@ func TestViewerReadsNoCommandText(t *testing.T) {
 		if len(routesWith(t, d, d.Key, id, marker)) == 0 {
 			t.Errorf("%s: no route shows the command to an administrator", state)
 		}
-		if found := routesWith(t, d, viewer.Key, id, marker); len(found) > 0 {
+		if found := routesWith(t, d, viewer.Secret, id, marker); len(found) > 0 {
 			t.Errorf("%s: a viewer reads the command in %q", state, found)
 		}
 	}
-	if log := readAs(t, viewer.Key, d.APIURL+"/v1/sandboxes/"+id+"/logs"); !strings.Contains(log, "process started") {
+	if log := readAs(t, viewer.Secret, d.APIURL+"/v1/sandboxes/"+id+"/logs"); !strings.Contains(log, "process started") {
 		t.Errorf("the viewer's log lacks the process: %s", log)
 	}
 }
