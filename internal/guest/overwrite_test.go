@@ -33,7 +33,7 @@ func (a *agent) startUpload(t *testing.T, head string) slowUpload {
 	u := slowUpload{w, make(chan struct{})}
 	go func() {
 		defer close(u.done)
-		if res, err := http.DefaultClient.Do(r); err == nil {
+		if res, err := (&http.Client{Timeout: time.Minute}).Do(r); err == nil {
 			_ = res.Body.Close()
 		}
 	}()
@@ -50,7 +50,7 @@ func (a *agent) startUpload(t *testing.T, head string) slowUpload {
 
 func (a *agent) awaitFiles(t *testing.T, ok func([]os.DirEntry) bool) {
 	t.Helper()
-	for deadline := time.Now().Add(time.Minute); ; time.Sleep(5 * time.Millisecond) {
+	for deadline := time.Now().Add(time.Minute); ; <-time.After(5 * time.Millisecond) {
 		files, err := os.ReadDir(a.home)
 		must(t, err)
 		if ok(files) {

@@ -21,7 +21,7 @@ func readAs(t *testing.T, key, url string) string {
 		t.Fatal(err)
 	}
 	r.Header.Set("X-Api-Key", key)
-	res, err := http.DefaultClient.Do(r)
+	res, err := (&http.Client{Timeout: time.Minute}).Do(r)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -9,7 +9,6 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
-	"testing/iotest"
 
 	"github.com/cloister-dev/cloister/internal/rpc/gen/envd/filesystem"
 )
@@ -52,11 +51,11 @@ func (g oneFileVolume) Tree(context.Context, string) (io.ReadCloser, error) {
 	w := tar.NewWriter(&b)
 	_ = w.WriteHeader(&tar.Header{Name: "f", Mode: 0o644, Size: 3})
 	_, _ = io.WriteString(w, "new")
+	_ = w.Close()
 	if g.err != nil {
-		b.Truncate(b.Len() - 1)
-		return io.NopCloser(io.MultiReader(&b, iotest.ErrReader(g.err))), nil
+		b.Truncate(514) // within the file
 	}
-	return io.NopCloser(&b), w.Close()
+	return io.NopCloser(&b), nil
 }
 
 func TestDownloadReplacesFileOnlyWhenComplete(t *testing.T) {

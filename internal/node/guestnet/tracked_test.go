@@ -42,7 +42,7 @@ func TestDeadGuestsLeaveNoTrackedConnections(t *testing.T) {
 				must(t, m.Sweep(t.Context()))
 			}
 			runResets(t, m)
-			for deadline := time.Now().Add(successTimeout); tracked(t, dead.GuestAddr) > 0; time.Sleep(10 * time.Millisecond) {
+			for deadline := time.Now().Add(successTimeout); tracked(t, dead.GuestAddr) > 0; <-time.After(10 * time.Millisecond) {
 				if time.Now().After(deadline) {
 					t.Fatalf("%d connections are still tracked", tracked(t, dead.GuestAddr))
 				}
