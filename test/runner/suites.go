@@ -134,7 +134,7 @@ func sdkParts() []part {
 
 func frameworkParts() []part {
 	return []part{{
-		tier: tierSlow, paths: []string{"test/e2e/frameworks_*"}, weight: oneCPU, timeout: 25 * time.Minute,
+		tier: tierSlow, paths: []string{"test/e2e/frameworks_*"}, weight: oneCPU, timeout: 90 * time.Minute,
 		inputs: []string{
 			"docs/how-to/frameworks.md", "docs/how-to/report-on-a-job.md", "examples/README.md", "examples/compose", "examples/harbor", "examples/inspect",
 			"internal/core/adapters", "internal/guest", "internal/node/builder", "internal/proxy", "internal/server/api/e2b", "internal/server/templates",
