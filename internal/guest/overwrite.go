@@ -106,13 +106,15 @@ func (s *spool) spill() (err error) {
 	return err
 }
 
-// copyTo writes the contents to f through buf.
-func (s *spool) copyTo(f io.Writer, buf []byte) error {
+// copyTo writes the contents to f.
+func (s *spool) copyTo(f io.Writer) error {
 	if s.file == nil {
 		_, err := s.memory.WriteTo(f)
 		return err
 	}
-	return copyThrough(f, io.NewSectionReader(s.file, 0, s.size), buf)
+	buf, _ := buffers.Get().(*[copyBuffer]byte) // the upload's own holds the rest of its form
+	defer buffers.Put(buf)
+	return copyThrough(f, io.NewSectionReader(s.file, 0, s.size), buf[:])
 }
 
 func (s *spool) remove() {
@@ -145,7 +147,7 @@ func (u *upload) overwrite(lock *fileLock, s *spool) (err error) {
 		return err
 	}
 	lock.creator = nil
-	if err := s.copyTo(f, u.buf); err != nil {
+	if err := s.copyTo(f); err != nil {
 		return err
 	}
 	if err := f.Truncate(s.size); err != nil && old.Size() > s.size { // files of the kernel can reject it

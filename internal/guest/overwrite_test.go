@@ -159,3 +159,15 @@ func TestOverwriteRetainsModeAndWatchEvents(t *testing.T) {
 		t.Errorf("events: %q", w.seen)
 	}
 }
+
+func TestFormOverwritesFiles(t *testing.T) {
+	a := newAgent(t)
+	for i, size := range []int{1, copyBuffer, copyBuffer + 1, 3 << 20, 0, 1 << 20} {
+		f, g := strings.Repeat(string(rune('a'+i)), size), strings.Repeat(string(rune('A'+i)), size)
+		parts, kind := form(t, `form-data; name="file"; filename="f"`, f, `form-data; name="file"; filename="g"`, g)
+		status, body, _ := a.do(t, http.MethodPost, "/files", parts, "Content-Type", kind)
+		if status != http.StatusOK || a.content(t, "f") != f || a.content(t, "g") != g {
+			t.Fatalf("%d bytes: status %d, %s", size, status, body)
+		}
+	}
+}
