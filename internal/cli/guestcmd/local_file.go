@@ -39,11 +39,16 @@ func replaceFile(root *os.Root, name string, mode fs.FileMode, write func(io.Wri
 	if err != nil {
 		return err
 	}
-	if old, statErr := root.Lstat(name); statErr == nil && old.Mode().IsRegular() {
+	old, err := root.Lstat(name)
+	replaces := err == nil && old.Mode().IsRegular()
+	if replaces {
 		inherit(f, old)
 	}
 	holes := &sparse.Writer{File: f}
-	if err = errors.Join(write(holes), holes.End(), f.Close()); err == nil {
+	if err = errors.Join(write(holes), holes.End()); err == nil && replaces {
+		err = f.Sync() // otherwise a power failure could lose both versions
+	}
+	if err = errors.Join(err, f.Close()); err == nil {
 		err = root.Rename(partial, name)
 	}
 	if err != nil {
