@@ -128,7 +128,9 @@ func (p testEnv) filesAndCgroups(t *testing.T) []string {
 			t.Fatal(err)
 		}
 		for _, e := range entries {
-			out = append(out, filepath.Join(dir, e.Name()))
+			if e.Name() != crashDir { // the traces outlive their guests
+				out = append(out, filepath.Join(dir, e.Name()))
+			}
 		}
 	}
 	for _, parent := range p.open(t).cgroups.Parents() {
