@@ -74,6 +74,9 @@ func TestViewerReadsNoCommandText(t *testing.T) {
 	cli("project", "command-text", "default", "on")
 	id := cli("sandbox", "create")
 	cli("sandbox", "exec", id, "--", "sh", "-c", "true "+marker)
+	if log := readAs(t, viewer.Secret, d.APIURL+"/v1/sandboxes/"+id+"/logs"); !strings.Contains(log, "process started") {
+		t.Errorf("the viewer's log lacks the process: %s", log)
+	}
 	for _, state := range []string{"running", "killed"} {
 		if state == "killed" {
 			cli("sandbox", "kill", id)
@@ -84,8 +87,5 @@ func TestViewerReadsNoCommandText(t *testing.T) {
 		if found := routesWith(t, d, viewer.Secret, id, marker); len(found) > 0 {
 			t.Errorf("%s: a viewer reads the command in %q", state, found)
 		}
-	}
-	if log := readAs(t, viewer.Secret, d.APIURL+"/v1/sandboxes/"+id+"/logs"); !strings.Contains(log, "process started") {
-		t.Errorf("the viewer's log lacks the process: %s", log)
 	}
 }
