@@ -61,6 +61,7 @@ func TestBackupAndRestore(t *testing.T) {
 	run("restored", append([]string{"restore", "--advertise", net.JoinHostPort(c.Server.Addr.String(), "3003")}, bucket...)...)
 	run("before", "key", "ls")
 	run("pending", "status")
+	c.Wait("the node that the backup lacks", func(ctx context.Context) bool { n, err := c.Node(ctx, late); return err == nil && n.State == "ready" })
 
 	var differences []client.RestoreDifference
 	c.Wait("the snapshot and the volumes", func(ctx context.Context) bool {
