@@ -21,6 +21,8 @@ const (
 	CauseLowDisk     Cause = "low_disk"
 	CauseCrash       Cause = "crash"
 	CauseHostFailure Cause = "host_failure"
+	// CauseDamaged means that its image has failed a verification.
+	CauseDamaged Cause = "damaged"
 	// CauseNodeDown is the server's inference. The guest may still run.
 	CauseNodeDown Cause = "node_down"
 	// CauseNodeRemoved means that its node was removed without proof that the host is off. The guest may still run.
