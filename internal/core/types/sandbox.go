@@ -98,6 +98,8 @@ type Sandbox struct {
 	Emulated bool `json:"emulated,omitempty"`
 	// EngineVersion is the gVisor version that it last ran on; empty in records of 0.1 and 0.2. See GVisor.
 	EngineVersion string `json:"engine_version,omitempty"`
+	// Attempt is the Delivery.Attempt of its create or fork, if that had one.
+	Attempt string `json:"attempt,omitempty"`
 	// Resumes counts how often it was resumed. Nodes of 0.1 and 0.2 do not count.
 	Resumes int64 `json:"resumes,omitempty"`
 	// RecoveryPoint is the state to which it can return if its guest is lost. A paused sandbox has none, because it has its Checkpoint.

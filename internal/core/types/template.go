@@ -217,6 +217,8 @@ type Build struct {
 	ReadyCommand string       `json:"ready_command,omitempty"`
 	// StartGuest overrides Guest for both commands if they are inherited from the base template.
 	StartGuest *GuestSettings `json:"start_guest,omitempty"`
+	// StartsOnBoot means that its sandboxes run both commands whenever they boot from files. It is false in builds before 0.7.
+	StartsOnBoot bool `json:"starts_on_boot,omitempty"`
 	// Sources are the candidate image sources. Source is the one that was used.
 	Sources []string `json:"sources,omitempty"`
 	Source  string   `json:"source,omitempty"`

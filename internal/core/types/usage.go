@@ -60,6 +60,8 @@ const MaxUsageItems = 400
 type UsageBatch struct {
 	Usage []Usage
 	Runs  []CountedRun
+	// Renamed gives all stored usage of some projects a new name.
+	Renamed map[Project]Project `json:",omitempty"`
 }
 
 // UsageQuery selects usage records. Results are ordered by time and project.

@@ -194,6 +194,8 @@ type DiskImage struct {
 	Hardware VMHardware `json:"hardware,omitzero"`
 	// Keyboard is the guest's keyboard layout, if known.
 	Keyboard string `json:"keyboard,omitempty"`
+	// Egress has the outbound rules of the VM that it was saved from. It is nil in images before 0.7.
+	Egress *EgressRules `json:"egress,omitempty"`
 	// Bytes is the file size. DiskBytes is the virtual size, which is the minimum for a VM's disk.
 	Bytes     int64     `json:"bytes"`
 	DiskBytes int64     `json:"disk_bytes"`

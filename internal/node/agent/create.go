@@ -277,7 +277,7 @@ func (cr *creator) started(ctx context.Context, in *instance, o *createSpec, how
 // fill copies the request's settings into a record.
 func (o *createSpec) fill(r *journal.Record) {
 	r.TemplateID, r.TemplateName, r.Metadata, r.Project = o.template, o.name, o.metadata, o.project
-	r.AllowInternet, r.Egress, r.IdempotencyKey = o.internet, o.egress, o.key
+	r.AllowInternet, r.Egress, r.IdempotencyKey, r.Attempt = o.internet, o.egress, o.key, o.attempt
 	r.AutoPause, r.AutoPauseKind, r.Guest = o.autoPause, o.autoPauseKind, o.guest
 	r.AutoResume, r.Timeout, r.IdleTimeout = o.autoResume, o.timeout, o.idleTimeout
 	r.FirstTimeout, r.Ports, r.Volumes, r.Address, r.Engine = o.timeout, o.ports, o.volumes, o.address, o.engine

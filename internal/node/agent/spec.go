@@ -53,6 +53,7 @@ type createSpec struct {
 	autoPauseKind types.CheckpointKind
 	autoResume    bool
 	idleTimeout   bool
+	attempt       string
 	ports         types.Ports
 	ownToken      bool
 	project       types.Project
@@ -69,7 +70,7 @@ func fromWireCreate(r *agentv1.CreateRequest) (*createSpec, error) {
 		pool:      poolKey{Digest: r.GetImageDigest(), Size: wire.ResourcesFromWire(r.GetResources()), Checkpoint: r.GetCheckpointId()},
 		autoPause: r.GetAutoPause(), autoPauseKind: wire.CheckpointKind(r.GetAutoPauseKind()),
 		sources:    sourcesOf(r),
-		autoResume: r.GetAutoResume(), idleTimeout: r.GetIdleTimeout(), ports: wire.PortsFromWire(r.GetPorts()), ownToken: r.GetOwnToken(),
+		autoResume: r.GetAutoResume(), idleTimeout: r.GetIdleTimeout(), ports: wire.PortsFromWire(r.GetPorts()), ownToken: r.GetOwnToken(), attempt: r.GetAttempt(),
 		project: types.ParseProject(r.GetProject()), volumes: wire.MountsFromWire(r.GetVolumes()), engine: types.Engine(r.GetEngine()),
 		arrivedAt: time.Now().Add(-r.GetWaited().AsDuration()),
 	}

@@ -232,7 +232,7 @@ func (n *Node) Create(ctx context.Context, req *agentv1.CreateRequest) (*agentv1
 		StartedAt: timestamppb.New(now), EndAt: endAt(now, req.GetTimeout()), Secure: req.GetSecure(), EngineVersion: n.EngineVersion,
 		AllowInternet: req.GetAllowInternet(), GuestVersion: GuestVersion,
 		AutoPause: req.GetAutoPause(), AutoPauseKind: req.GetAutoPauseKind(), AutoResume: req.GetAutoResume(), Timeout: req.GetTimeout(), ImageDigest: req.GetImageDigest(),
-		IdleTimeout: req.GetIdleTimeout(), FirstTimeout: req.GetTimeout(), Ports: req.GetPorts(), Project: req.GetProject(), Volumes: req.GetVolumes(), Engine: req.GetEngine(),
+		IdleTimeout: req.GetIdleTimeout(), Attempt: req.GetAttempt(), FirstTimeout: req.GetTimeout(), Ports: req.GetPorts(), Project: req.GetProject(), Volumes: req.GetVolumes(), Engine: req.GetEngine(),
 		NetworkAddress: n.addressFor(req.GetMetadata()), Egress: req.GetEgress(),
 	}
 	if n.Old {

@@ -5804,8 +5804,10 @@ type Sandbox struct {
 	// Why it does not execute. Releases before 0.5 omit it.
 	Cause string `protobuf:"bytes,44,opt,name=cause,proto3" json:"cause,omitempty"`
 	// Its checkpoint has failed a verification.
-	Damaged       bool  `protobuf:"varint,45,opt,name=damaged,proto3" json:"damaged,omitempty"`
-	Loss          *Loss `protobuf:"bytes,46,opt,name=loss,proto3" json:"loss,omitempty"`
+	Damaged bool  `protobuf:"varint,45,opt,name=damaged,proto3" json:"damaged,omitempty"`
+	Loss    *Loss `protobuf:"bytes,46,opt,name=loss,proto3" json:"loss,omitempty"`
+	// As in CreateRequest.
+	Attempt       string `protobuf:"bytes,47,opt,name=attempt,proto3" json:"attempt,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -6139,6 +6141,13 @@ func (x *Sandbox) GetLoss() *Loss {
 		return x.Loss
 	}
 	return nil
+}
+
+func (x *Sandbox) GetAttempt() string {
+	if x != nil {
+		return x.Attempt
+	}
+	return ""
 }
 
 // Loss records that only a sandbox's files could be saved.
@@ -6476,7 +6485,9 @@ type CreateRequest struct {
 	// Accept a checkpoint from the bucket only if it is encrypted with its key. Any node can write an unencrypted one.
 	Sealed bool `protobuf:"varint,70,opt,name=sealed,proto3" json:"sealed,omitempty"`
 	// How long ago the server received the request.
-	Waited        *durationpb.Duration `protobuf:"bytes,71,opt,name=waited,proto3" json:"waited,omitempty"`
+	Waited *durationpb.Duration `protobuf:"bytes,71,opt,name=waited,proto3" json:"waited,omitempty"`
+	// Identifies one try of a client's request, so that the next leader can find what it has created. Nodes before 0.7 drop it.
+	Attempt       string `protobuf:"bytes,72,opt,name=attempt,proto3" json:"attempt,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -6712,6 +6723,13 @@ func (x *CreateRequest) GetWaited() *durationpb.Duration {
 		return x.Waited
 	}
 	return nil
+}
+
+func (x *CreateRequest) GetAttempt() string {
+	if x != nil {
+		return x.Attempt
+	}
+	return ""
 }
 
 type CreateResponse struct {
@@ -10229,7 +10247,7 @@ const file_agent_v1_agent_proto_rawDesc = "" +
 	"\n" +
 	"disk_bytes\x18\x03 \x01(\x03R\tdiskBytes\x12\x12\n" +
 	"\x04gpus\x18\x04 \x01(\x03R\x04gpus\x12\x1b\n" +
-	"\tgpu_model\x18\x05 \x01(\tR\bgpuModel\"\x9e\x0e\n" +
+	"\tgpu_model\x18\x05 \x01(\tR\bgpuModel\"\xb8\x0e\n" +
 	"\aSandbox\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x17\n" +
 	"\anode_id\x18\x02 \x01(\tR\x06nodeId\x12\x1f\n" +
@@ -10282,7 +10300,8 @@ const file_agent_v1_agent_proto_rawDesc = "" +
 	"\vinterrupted\x18+ \x01(\bR\vinterrupted\x12\x14\n" +
 	"\x05cause\x18, \x01(\tR\x05cause\x12\x18\n" +
 	"\adamaged\x18- \x01(\bR\adamaged\x12\"\n" +
-	"\x04loss\x18. \x01(\v2\x0e.agent.v1.LossR\x04loss\x1a;\n" +
+	"\x04loss\x18. \x01(\v2\x0e.agent.v1.LossR\x04loss\x12\x18\n" +
+	"\aattempt\x18/ \x01(\tR\aattempt\x1a;\n" +
 	"\rMetadataEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"b\n" +
@@ -10307,7 +10326,7 @@ const file_agent_v1_agent_proto_rawDesc = "" +
 	"\x05Ports\x12\x16\n" +
 	"\x06closed\x18\x01 \x01(\bR\x06closed\x12\x12\n" +
 	"\x04host\x18\x02 \x01(\tR\x04host\x12\x14\n" +
-	"\x05https\x18\x03 \x01(\tR\x05https\"\xbf\n" +
+	"\x05https\x18\x03 \x01(\tR\x05https\"\xd9\n" +
 	"\n" +
 	"\rCreateRequest\x12\x1f\n" +
 	"\vtemplate_id\x18\x01 \x01(\tR\n" +
@@ -10343,7 +10362,8 @@ const file_agent_v1_agent_proto_rawDesc = "" +
 	"\x06egress\x18\x1a \x01(\v2\x15.agent.v1.EgressRulesR\x06egress\x12 \n" +
 	"\vreservation\x18( \x01(\x06R\vreservation\x12\x16\n" +
 	"\x06sealed\x18F \x01(\bR\x06sealed\x121\n" +
-	"\x06waited\x18G \x01(\v2\x19.google.protobuf.DurationR\x06waited\x1a;\n" +
+	"\x06waited\x18G \x01(\v2\x19.google.protobuf.DurationR\x06waited\x12\x18\n" +
+	"\aattempt\x18H \x01(\tR\aattempt\x1a;\n" +
 	"\rMetadataEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a6\n" +
