@@ -58,7 +58,7 @@ type KeyDetails struct {
 // CreateKeyRequest is the body of POST /v1/keys.
 type CreateKeyRequest struct {
 	Name string `json:"name"`
-	// Role is "viewer", "sandboxes" or "admin". The default is "admin", or "none" if May is set.
+	// Role is "viewer", "sandboxes" or "admin". The default is "sandboxes", or "none" if May is set.
 	Role string `json:"role,omitempty"`
 	// May lists permissions in addition to the role, such as "create:sandboxes".
 	May []string `json:"may,omitempty"`

@@ -132,6 +132,8 @@ type daemon struct {
 	disk      *pressure.Disk // nil without a node
 	systemd   systemdNotifier
 	binaries  guestBinaries
+	// envKeyMu serializes the creation of the key of `cloister env`.
+	envKeyMu sync.Mutex
 
 	// Roles that this process does not run are nil. A process has at most one of server and group. With group, member is the node's.
 	server *serverRole

@@ -12,24 +12,44 @@ import (
 
 	"github.com/cloister-dev/cloister/client"
 	"github.com/cloister-dev/cloister/internal/core/auth"
+	"github.com/cloister-dev/cloister/internal/core/types"
+	"github.com/cloister-dev/cloister/internal/daemon/datadir"
 	"github.com/cloister-dev/cloister/internal/daemon/localca"
+	"github.com/cloister-dev/cloister/internal/lib/durable"
 	"github.com/cloister-dev/cloister/internal/server/store"
 )
 
 // serveEnvironment returns to root the settings that local clients need to reach this daemon.
 func (d *daemon) serveEnvironment(w http.ResponseWriter, r *http.Request) {
 	env := d.clientEnvironment()
-	if key, err := os.ReadFile(d.path("admin.key")); err == nil && d.isValidKey(r.Context(), strings.TrimSpace(string(key))) {
-		env.Key = strings.TrimSpace(string(key))
+	var err error
+	if env.Key, err = d.environmentKey(r.Context()); err != nil {
+		d.log.ErrorContext(r.Context(), "cannot create the key of cloister env", slog.Any("err", err))
 	}
 	if d.localCert != nil {
-		var err error
 		if env.Authority, env.Bundle, err = d.localCert.Bundle(); err != nil {
 			d.log.ErrorContext(r.Context(), "cannot write the CA bundle; clients that accept only one CA file will not trust this host", slog.Any("err", err))
 		}
 	}
 	w.Header().Set("Content-Type", "application/json")
 	_ = json.NewEncoder(w).Encode(env) // the client may have disconnected
+}
+
+// environmentKey returns the key for this host's SDK clients. It creates one if the stored key is missing or was revoked.
+func (d *daemon) environmentKey(ctx context.Context) (string, error) {
+	d.envKeyMu.Lock()
+	defer d.envKeyMu.Unlock()
+	path := d.path("env.key")
+	if key, err := os.ReadFile(path); err == nil && d.isValidKey(ctx, strings.TrimSpace(string(key))) { //nolint:gosec // in the data directory
+		return strings.TrimSpace(string(key)), nil
+	}
+	api := client.NewLocal(datadir.SocketPath(d.cfg.DataDir)) // a standby forwards the request to the leader
+	defer api.Close()
+	key, err := api.CreateKey(ctx, client.CreateKeyRequest{Name: "env", Role: string(types.KeySandboxes)})
+	if err != nil {
+		return "", err
+	}
+	return key.Secret, durable.Write(path, []byte(key.Secret+"\n"), 0o600)
 }
 
 // isValidKey reports whether an API key is valid. Without a local server, it assumes so.

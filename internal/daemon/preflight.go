@@ -34,7 +34,7 @@ func Preflight(ctx context.Context, cfg *config.Config) []preflight.Finding {
 		StorageClients: func() []preflight.StorageClient { return storageClients(cfg) },
 
 		Incoming: incoming(cfg),
-		Secrets:  append([]string{filepath.Join(cfg.DataDir, "admin.key")}, cfg.SecretFiles()...),
+		Secrets:  append([]string{filepath.Join(cfg.DataDir, "admin.key"), filepath.Join(cfg.DataDir, "env.key")}, cfg.SecretFiles()...),
 	}
 	s.Clustered, s.NoConnectionLimit = clustered(cfg), cfg.SandboxConnections == 0
 	if len(cfg.ContainerProjects) > 0 {

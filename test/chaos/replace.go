@@ -2,6 +2,7 @@ package chaos
 
 import (
 	"context"
+	"encoding/json"
 	"fmt"
 	"math/rand/v2"
 	"net"
@@ -56,11 +57,12 @@ func (r *Run) replace(ctx context.Context, s step, m *harness.Machine) error {
 }
 
 func (r *Run) rejoin(ctx context.Context, m *harness.Machine) error {
-	token, err := r.servers.api.CreateJoinToken(ctx, client.CreateJoinTokenRequest{Role: "server", Replace: true})
-	if err != nil {
-		return err
+	other := r.cluster.Others(m)[0]
+	var token client.CreatedJoinToken
+	if out, code := other.CLI(ctx, "token", "create", "--role", "server", "--replace", "-o", "json"); json.Unmarshal([]byte(out), &token) != nil || code != 0 {
+		return fmt.Errorf("token create: exit code %d, %s", code, out)
 	}
-	through := net.JoinHostPort(r.cluster.Others(m)[0].Addr.String(), "3003")
+	through := net.JoinHostPort(other.Addr.String(), "3003")
 	if out, code := m.CLI(ctx, "join", through, "--role", "server", "--token", token.Text, "--node-name", m.Name, "--no-start"); code != 0 {
 		return fmt.Errorf("join: exit code %d, %s", code, out)
 	}

@@ -25,6 +25,19 @@ func TestSDKWithDomainOnly(t *testing.T) {
 	if err := json.Unmarshal([]byte(out), &set); err != nil || code != 0 {
 		t.Fatalf("cloister env exited with %d: %v\n%s", code, err, out)
 	}
+	key := []string{"--api-key", set["E2B_API_KEY"]}
+	if out, code := d.CLI(ctx, append([]string{"key", "create", "more"}, key...)...); code != 5 {
+		t.Errorf("the key of cloister env creates a key: exit code %d, %s", code, out)
+	}
+	if again, _ := d.CLI(ctx, "env", "--json"); again != out {
+		t.Errorf("a second cloister env printed %s, want %s", again, out)
+	}
+	if out, code := d.CLI(ctx, "key", "revoke", "env"); code != 0 {
+		t.Fatalf("key revoke: exit code %d, %s", code, out)
+	}
+	if out, _ = d.CLI(ctx, "env", "--json"); json.Unmarshal([]byte(out), &set) != nil || set["E2B_API_KEY"] == key[1] {
+		t.Fatalf("after the revocation, cloister env printed %s", out)
+	}
 	var env []string
 	for _, kv := range os.Environ() {
 		if !strings.HasPrefix(kv, "E2B_") {

@@ -271,7 +271,7 @@ func awaitEnd(c *tls.Conn, within time.Duration) error {
 // its sandbox.
 func joinedByLeakedKey(t *testing.T, c *harness.Cluster, m *harness.Machine) {
 	t.Helper()
-	key, err := c.Client().CreateKey(t.Context(), client.CreateKeyRequest{Name: "leaked"})
+	key, err := c.Client().CreateKey(t.Context(), client.CreateKeyRequest{Name: "leaked", Role: "admin"})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -20,8 +20,9 @@ func TestServerDescendsFromKey(t *testing.T) {
 	})
 	for _, removal := range [][]string{{"server", "rm", "by-server"}, {"key", "revoke", key.ID, "--with-descendants", "--yes"}} {
 		m, token := c.Lab.Machine("by-"+removal[0]), c.Token("server", "--api-url", "http://127.0.0.1:3000", "--api-key", key.Secret)
-		out, code := joinServer(t, c.Server, m, token.Text)
-		hasAll(t, out, code, 0)
+		approval, joined := joinUntilApproval(t, c, m, token.Text)
+		mustRun(t, c.Server, "server", "approve", approval)
+		joined()
 		hasAll(t, mustRun(t, c.Server, "key", "show", key.ID), 0, 0, "ADMITTED server", m.Name)
 		mustRun(t, c.Server, removal...)
 		if names := serverNames(t, c); len(names) != 1 {
@@ -35,15 +36,17 @@ func TestServerDescendsFromKey(t *testing.T) {
 	}
 }
 
-func TestServerWaitsForApproval(t *testing.T) {
-	c := harness.NewCluster(t, harness.Shape{Flags: []string{"--approve-servers"}})
-	m, token := c.Lab.Machine("second"), c.Token("server").Text
+// joinUntilApproval starts to join a server. It returns the code that the host prints, and a function that waits for the join's end.
+func joinUntilApproval(t *testing.T, c *harness.Cluster, m *harness.Machine, token string, flags ...string) (string, func()) {
+	t.Helper()
 	log := filepath.Join(m.Dir, "join.log")
 	var joining sync.WaitGroup
 	t.Cleanup(joining.Wait)
 	joining.Go(func() {
-		m.Run(t.Context(), "sh", "-c", `exec "$@" >"$0" 2>&1`, log, harness.Binary(t), "join", c.Server.Addr.String(), "--role", "server", "--token", token,
-			"--no-start", "--approve-servers", "--data-dir", m.DataDir(), "--node-name", m.Name)
+		m.Run(t.Context(), "sh", append([]string{
+			"-c", `exec "$@" >"$0" 2>&1`, log, harness.Binary(t), "join", c.Server.Addr.String(), "--role", "server", "--token", token,
+			"--no-start", "--data-dir", m.DataDir(), "--node-name", m.Name,
+		}, flags...)...)
 	})
 	var printed []string
 	c.Wait("the code", func(context.Context) bool {
@@ -51,8 +54,15 @@ func TestServerWaitsForApproval(t *testing.T) {
 		printed = regexp.MustCompile(`server approve (\w+)`).FindStringSubmatch(string(text))
 		return printed != nil
 	})
+	return printed[1], joining.Wait
+}
+
+func TestServerWaitsForApproval(t *testing.T) {
+	c := harness.NewCluster(t, harness.Shape{Flags: []string{"--approve-servers"}})
+	m := c.Lab.Machine("second")
+	approval, joined := joinUntilApproval(t, c, m, c.Token("server").Text, "--approve-servers")
 	out, code := c.Server.Run(t.Context(), "curl", "-s", "--noproxy", "*", "-o", "/dev/null", "-w", "%{http_code}", "-H", "X-API-Key: "+c.AdminKey(),
-		"-d", `"`+printed[1]+`"`, "http://127.0.0.1:3000/daemon/approve-server")
+		"-d", `"`+approval+`"`, "http://127.0.0.1:3000/daemon/approve-server")
 	hasAll(t, out, code, 0, "404")
 	if out, code = try(t, c.Server, "server", "approve", m.Name); code == 0 {
 		t.Errorf("approved without the code: %s", out)
@@ -63,8 +73,8 @@ func TestServerWaitsForApproval(t *testing.T) {
 		t.Fatalf("the host was admitted without approval, and has %q", keys)
 	}
 
-	mustRun(t, c.Server, "server", "approve", printed[1])
-	joining.Wait()
+	mustRun(t, c.Server, "server", "approve", approval)
+	joined()
 	if names := serverNames(t, c); len(names) != 2 {
 		t.Errorf("servers after the approval: %q", names)
 	}

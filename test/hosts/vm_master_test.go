@@ -101,7 +101,7 @@ func TestMasterAndSlaves(t *testing.T) {
 // masterKey returns an API key for the script.
 func masterKey(t *testing.T, c *harness.Cluster) string {
 	t.Helper()
-	out, code := c.Server.CLI(t.Context(), "key", "create", "script", "-o", "json")
+	out, code := c.Server.CLI(t.Context(), "key", "create", "script", "--role", "admin", "-o", "json")
 	var made struct {
 		Secret string `json:"key"`
 	}

@@ -159,7 +159,7 @@ func approvalFindings(cfg *config.Config) []preflight.Finding {
 		return nil
 	}
 	f := preflight.Finding{
-		Check: "new servers", Level: preflight.LevelOK, Detail: "an admin key or a launch token can add a server, which receives all secrets",
+		Check: "new servers", Level: preflight.LevelOK, Detail: "a launch token can add a server, which receives all secrets",
 		Remedy: "set approve-servers: true on all servers",
 	}
 	if store.IsReplicated(datadir.StoreDir(cfg.DataDir)) {

@@ -7,7 +7,6 @@ import (
 	"net/http"
 	"os"
 	"os/exec"
-	"path/filepath"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -28,9 +27,11 @@ func (dc commands) envCommand() *cobra.Command {
 	c := &cobra.Command{
 		Use:   "env",
 		Short: "Print the environment variables for the E2B SDKs",
-		Long: "Print shell commands that point the E2B SDKs and CLI at this host. They set the domain, the admin\n" +
+		Long: "Print shell commands that point the E2B SDKs and CLI at this host. They set the domain, an API\n" +
 			"key, the trusted CAs and the Python SDK's connection pool. They also add this host's local name\n" +
 			"to NO_PROXY; --json and --dotenv do that only if the command itself sees a proxy variable.\n\n" +
+			"The key is named env and has the role sandboxes, so it cannot administer the cluster: use sudo for\n" +
+			"that. The first call creates it, and so does the next call after its revocation.\n\n" +
 			"The command needs root to read the key; your shell does not. Node.js reads NODE_EXTRA_CA_CERTS\n" +
 			"before it loads any .env file, so export that variable in the shell, or use a launcher that loads\n" +
 			"the file first.",
@@ -63,7 +64,7 @@ func (dc commands) envCommand() *cobra.Command {
 // environment fetches the settings for clients from the local daemon.
 func (dc commands) environment(c *cobra.Command) (none client.LocalEnvironment, _ error) {
 	if !dc.Target.Root {
-		return none, fmt.Errorf("only root can read this host's admin key: eval \"$(sudo %s)\"; to use your own key "+
+		return none, fmt.Errorf("only root can read this host's key: eval \"$(sudo %s)\"; to use your own key "+
 			"(`cloister key create`), set E2B_DOMAIN and E2B_API_KEY", commandLine("env", dc.Target.DataDir))
 	}
 	cn := clientconn.NewLocal(dc.Target.Socket(), "cloister up")
@@ -79,7 +80,7 @@ func (dc commands) environment(c *cobra.Command) (none client.LocalEnvironment, 
 		return none, cn.Check(err)
 	}
 	if env.Key == "" {
-		_, _ = fmt.Fprintf(dc.Err, "cloister: %s is missing, or its key was revoked: set E2B_API_KEY to a key from `cloister key create`\n", filepath.Join(dc.Target.DataDir, "admin.key"))
+		_, _ = fmt.Fprintln(dc.Err, "cloister: the daemon could not create a key, and `cloister logs` has the cause: set E2B_API_KEY to a key from `cloister key create`")
 	}
 	return env, nil
 }

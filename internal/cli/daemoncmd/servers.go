@@ -76,7 +76,8 @@ func (dc commands) serverApprove() *cobra.Command {
 		Use:   "approve CODE",
 		Short: "Admit a new server that waits for approval",
 		Long: "Admit a new server, which then receives all secrets of the cluster. Run it as root on a server.\n\n" +
-			"With the setting approve-servers, a joining server prints a code and waits for this command.",
+			"A joining server prints a code and waits for this command if an API key created its token, or with\n" +
+			"the setting approve-servers.",
 		Example: "  sudo cloister server approve 5f0c2a9e71b4d8c3a6e2",
 		Args:    command.Exactly(1, "the code that the joining server prints"),
 		RunE: func(c *cobra.Command, args []string) error {

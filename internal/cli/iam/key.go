@@ -30,13 +30,13 @@ func (a iamCommands) keyCommand() *cobra.Command {
 func (a iamCommands) keyCreate() *cobra.Command {
 	req, ttl, own := client.CreateKeyRequest{}, time.Duration(0), false
 	c := &cobra.Command{
-		Use:   "create NAME --role sandboxes|viewer|admin",
+		Use:   "create NAME [--role sandboxes|viewer|admin]",
 		Short: "Create an API key",
 		Long: "Create an API key and print it. It is shown only once.\n\n" +
 			"Roles:\n" +
-			"  sandboxes  create and use sandboxes, snapshots and templates; for applications that run code\n" +
+			"  sandboxes  create and use sandboxes, snapshots and templates; for the SDKs; the default\n" +
 			"  viewer     read everything except secrets; for dashboards and metrics\n" +
-			"  admin      also manage nodes, keys, join tokens and the scheduler; the default\n\n" +
+			"  admin      also manage nodes, keys, join tokens and the scheduler\n\n" +
 			"--project limits the key to one project. There, admin manages keys but not hosts. --may adds single\n" +
 			"permissions, such as create:sandboxes; `cloister user grant --help` lists them.\n\n" +
 			"A user's key never has more permissions than the user, and stops working when the user is deleted.\n" +
@@ -62,8 +62,8 @@ func (a iamCommands) keyCreate() *cobra.Command {
 				command.Row(w, k.Secret)
 				_, _ = fmt.Fprintln(a.Err, "Save the key now: only its hash is stored.")
 				_, _ = fmt.Fprintln(a.Err, describeOwner(&k, req.User))
-				if req.Role == "" && len(k.May) == 0 && k.User == "" && (k.Project == "" || k.Project == command.DefaultProject) {
-					_, _ = fmt.Fprintln(a.Err, "This key has full access, including to hosts. An application that runs sandboxes needs only --role sandboxes.")
+				if req.Role == "" && len(k.May) == 0 {
+					_, _ = fmt.Fprintf(a.Err, "Its role is %s. --role selects another.\n", k.Role)
 				}
 			})
 		},

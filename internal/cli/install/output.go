@@ -113,7 +113,7 @@ func welcome(w io.Writer, o *installer.Outcome) {
 	}
 	_, _ = fmt.Fprintln(w, key, "`cloister status --welcome` shows this again.")
 	if o.Domain != "" {
-		_, _ = fmt.Fprintf(w, "\nFrom other hosts the API is https://api.%s. Use the admin key and, unless you supplied your own certificate, a copy of %s from the server:\n\n"+
+		_, _ = fmt.Fprintf(w, "\nFrom other hosts the API is https://api.%s. Use a key from `cloister key create` and, unless you supplied your own certificate, a copy of %s from the server:\n\n"+
 			"  export E2B_DOMAIN=%[1]s E2B_API_KEY=KEY NODE_EXTRA_CA_CERTS=$PWD/bundle.pem SSL_CERT_FILE=$PWD/bundle.pem\n", o.Domain, filepath.Join(filepath.Dir(o.KeyFile), "tls", auth.BundleFile))
 	}
 	if strings.Contains(o.Domain, ":") {

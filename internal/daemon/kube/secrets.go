@@ -70,7 +70,7 @@ func (c *Controller) syncAdminKey(ctx context.Context) error {
 	if err != nil || len(stored["key"]) > 0 {
 		return err
 	}
-	key, err := c.Cluster.CreateKey(ctx, client.CreateKeyRequest{Name: "kubernetes-" + time.Now().UTC().Format("20060102-150405")})
+	key, err := c.Cluster.CreateKey(ctx, client.CreateKeyRequest{Name: "kubernetes-" + time.Now().UTC().Format("20060102-150405"), Role: "admin"})
 	if err != nil {
 		return err
 	}

@@ -25,7 +25,8 @@ import (
 func owned() []string {
 	return []string{
 		"node", "server", join.StagingDir, join.ReplacedDir, join.IdentityDir, discovery.File, config.StartFile, config.OverlayFile, upgrade.Dir, backup.StagingDir, backup.ReplacedDir,
-		config.BundleDir, config.BundleDir + ".new", "start.sock", "reload.sock", "cache", "tls", "admin.key", "admin.key.new", "cloister.sock", "cloister.log", "cloister.log.1",
+		config.BundleDir, config.BundleDir + ".new", "start.sock", "reload.sock", "cache", "tls", "admin.key", "admin.key.new", "env.key",
+		"cloister.sock", "cloister.log", "cloister.log.1",
 	}
 }
 

@@ -69,6 +69,16 @@ func TestCreateKeyRejectsInvalidRole(t *testing.T) {
 	}
 }
 
+func TestKeyWithoutRoleCannotAdminister(t *testing.T) {
+	c := servertest.NewCluster(t, nil)
+	admin := &caller{handler: c.Handler(), key: c.Key(t)}
+	made := decode[struct{ Key, Role string }](t, admin.do("POST", "/v1/keys", `{"name":"job"}`))
+	job := &caller{handler: c.Handler(), key: made.Key}
+	if w := job.do("POST", "/v1/keys", `{"name":"more","role":"admin"}`); made.Role != "sandboxes" || w.Code != 403 {
+		t.Errorf("a key with the role %q creates an admin key: %d %s", made.Role, w.Code, w.Body)
+	}
+}
+
 // TestLogRecordsDenials checks that the default log level includes denials and the IDs of created resources.
 func TestLogRecordsDenials(t *testing.T) {
 	c := servertest.NewCluster(t, nil)

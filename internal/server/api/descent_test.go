@@ -19,8 +19,8 @@ func TestRevokeDescendants(t *testing.T) {
 	as := func(key string) *caller { return &caller{handler: cluster.Handler(), key: key} }
 	root := as(cluster.Key(t))
 
-	leaked := decode[client.CreatedKey](t, root.do("POST", "/v1/keys", `{"name":"leaked"}`))
-	child := decode[client.CreatedKey](t, as(leaked.Secret).do("POST", "/v1/keys", `{"name":"child"}`))
+	leaked := decode[client.CreatedKey](t, root.do("POST", "/v1/keys", `{"name":"leaked","role":"admin"}`))
+	child := decode[client.CreatedKey](t, as(leaked.Secret).do("POST", "/v1/keys", `{"name":"child","role":"admin"}`))
 	grandchild := decode[client.CreatedKey](t, as(child.Secret).do("POST", "/v1/keys", `{"name":"grandchild","role":"sandboxes"}`))
 	token := decode[client.CreatedJoinToken](t, as(child.Secret).do("POST", "/v1/tokens", `{"uses":0}`))
 	admit(t, st, authority, token.Text, types.Member{Role: types.RoleNode, ID: "bbbbbb"})
@@ -73,7 +73,7 @@ func admit(t *testing.T, st *store.Store, authority *auth.RotatingCA, token stri
 func TestRevokeKeepsLastAdminKey(t *testing.T) {
 	cluster := servertest.NewCluster(t, nil)
 	root := &caller{handler: cluster.Handler(), key: cluster.Key(t)}
-	child := decode[client.CreatedKey](t, root.do("POST", "/v1/keys", `{"name":"child"}`))
+	child := decode[client.CreatedKey](t, root.do("POST", "/v1/keys", `{"name":"child","role":"admin"}`))
 	first := child.MadeBy[0]
 	w := root.do("DELETE", "/v1/keys/"+first+"?descendants=true", "")
 	if w.Code != http.StatusConflict || !strings.Contains(w.Body.String(), "cloister key create NAME --role admin") {

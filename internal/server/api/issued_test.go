@@ -97,7 +97,7 @@ func TestDescendantsIncludeAllAccess(t *testing.T) {
 	createUserWithPassword(t, admin, client.CreateUserRequest{Name: "promoted", Role: "viewer"})
 	checkKept := issueSecrets(t, admin, admin, "kept")
 
-	id, leaked := admin.newKey(t, `{"name":"leaked"}`)
+	id, leaked := admin.newKey(t, `{"name":"leaked","role":"admin"}`)
 	createUserWithPassword(t, leaked, client.CreateUserRequest{Name: "created", Role: "admin"})
 	open := leaked.invitation(t, "invited")
 	leaked.ok(t, "POST", "/v1/password", leaked.invitation(t, "reset"))
@@ -107,7 +107,7 @@ func TestDescendantsIncludeAllAccess(t *testing.T) {
 	var callers []*caller
 	for _, name := range []string{"created", "reset", "promoted"} {
 		session := admin.login(t, name)
-		_, key := session.newKey(t, `{"name":"of a session","of_project":true}`)
+		_, key := session.newKey(t, `{"name":"of a session","role":"admin","of_project":true}`)
 		callers = append(callers, session, key)
 	}
 	checkLeaked := issueSecrets(t, callers[1], admin, "leaked")
@@ -144,7 +144,7 @@ func TestRemovedUserLosesIssuedSecrets(t *testing.T) {
 	admin := &caller{handler: c.Handler(), key: c.Key(t)}
 	createUserWithPassword(t, admin, client.CreateUserRequest{Name: "ada", Role: "admin"})
 	ada := admin.login(t, "ada")
-	_, project := ada.newKey(t, `{"name":"ci","of_project":true}`)
+	_, project := ada.newKey(t, `{"name":"ci","role":"admin","of_project":true}`)
 	checkOwn, checkProject := issueSecrets(t, ada, admin, "own"), issueSecrets(t, project, admin, "project")
 	ada.ok(t, "POST", "/v1/users", `{"name":"bob","role":"member"}`)
 	open := ada.invitation(t, "bob")
@@ -161,7 +161,7 @@ func TestRemovedUserLosesIssuedSecrets(t *testing.T) {
 func TestProjectOwnerRevokesNoUsers(t *testing.T) {
 	c, admin := newCaller(t)
 	owner := admin.with(c.KeyIn(t, "course", types.KeyAdmin))
-	id, key := admin.newKey(t, `{"name":"setup"}`)
+	id, key := admin.newKey(t, `{"name":"setup","role":"admin"}`)
 	key.ok(t, "POST", "/v1/users", `{"name":"ada","role":"member","project":"course"}`)
 	key.ok(t, "PUT", "/v1/users/ada/cluster-role", `{"role":"operator"}`)
 	owner.expect(t, http.StatusNotFound, "DELETE", "/v1/keys/"+id+"?descendants=true", "")

@@ -309,7 +309,7 @@ func TestProjectHeader(t *testing.T) {
 			t.Errorf("%s in %q: %d %s; want %d", tt.method, tt.project, w.Code, w.Body, tt.want)
 		}
 	}
-	made := admin.do("POST", "/v1/keys", `{"name":"theirs"}`, "X-Cloister-Project", "course")
+	made := admin.do("POST", "/v1/keys", `{"name":"theirs","role":"admin"}`, "X-Cloister-Project", "course")
 	if k := decode[struct{ Project, Role string }](t, made); made.Code != 201 || k.Project != "course" || k.Role != "admin" {
 		t.Errorf("%d %s", made.Code, made.Body)
 	}

@@ -386,7 +386,7 @@ func TestRoutes(t *testing.T) {
 		{"POST", "/v1/schedule/explain", `{"metadata":{"cloister.dev/node-selector":"zone in eu"}}`, 400, "cloister.dev/node-selector"},
 		{"POST", "/v1/schedule/explain", `{"template":"nope"}`, 404, ""},
 		{"GET", "/v1/keys", "", 200, `"id":"OWN"`},
-		{"POST", "/v1/keys", `{"name":"ci"}`, 201, `"role":"admin"`},
+		{"POST", "/v1/keys", `{"name":"ci"}`, 201, `"role":"sandboxes"`},
 		{"POST", "/v1/keys", `{"name":"ci","role":"viewer"}`, 201, `"key":"e2b_`},
 		{"POST", "/v1/keys", `{"name":"ci","role":"root"}`, 400, "expected sandboxes, viewer or admin"},
 		{"POST", "/v1/keys", `{}`, 400, "key name"},

@@ -134,7 +134,7 @@ func TestUserKeysDoNotOutliveUser(t *testing.T) {
 	}
 	for _, name := range []string{"ada", "grace"} {
 		user := &caller{handler: handler, key: keyOf(t, c, name, "", types.KeyAdmin)}
-		made := decode[client.CreatedKey](t, user.do("POST", "/v1/keys", `{"name":"spare"}`))
+		made := decode[client.CreatedKey](t, user.do("POST", "/v1/keys", `{"name":"spare","role":"admin"}`))
 		if made.User != name {
 			t.Errorf("key created by %s belongs to %q", name, made.User)
 		}
@@ -186,7 +186,7 @@ func TestKeyExpiryIsInherited(t *testing.T) {
 	c := servertest.NewCluster(t, nil)
 	handler := c.Handler()
 	admin := &caller{handler: handler, key: c.Key(t)}
-	first := decode[client.CreatedKey](t, admin.do("POST", "/v1/keys", `{"name":"short","ttl_seconds":2}`))
+	first := decode[client.CreatedKey](t, admin.do("POST", "/v1/keys", `{"name":"short","role":"admin","ttl_seconds":2}`))
 	second := decode[client.CreatedKey](t, (&caller{handler: handler, key: first.Secret}).do("POST", "/v1/keys", `{"name":"longer","ttl_seconds":3600}`))
 	third := decode[client.CreatedKey](t, (&caller{handler: handler, key: first.Secret}).do("POST", "/v1/keys", `{"name":"for ever"}`))
 	if first.ExpiresAt.IsZero() || !second.ExpiresAt.Equal(first.ExpiresAt) || !third.ExpiresAt.Equal(first.ExpiresAt) {

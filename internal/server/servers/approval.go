@@ -30,7 +30,7 @@ type applicant struct {
 // checkApproved returns ErrUnavailable, so that the host retries, until root has approved its request. The code depends on the token's secret:
 // a host with another token gains nothing by claiming the same name and address.
 func (m *Manager) checkApproved(ctx context.Context, joiner *types.Server, token *store.Token) error {
-	if !m.cfg.NeedsApproval {
+	if !m.cfg.NeedsApproval && len(token.Ancestors) == 0 {
 		return nil
 	}
 	code := fmt.Sprintf("%.10x", sha256.Sum256(fmt.Appendf(nil, "%q", []string{token.Hash, joiner.ID, joiner.Name, joiner.Address, joiner.StoreAddress})))

@@ -35,7 +35,7 @@ type Config struct {
 	Grow func(ctx context.Context, joiner types.Server) error
 	// ChosenOverlay is the overlay-range that the cluster chose in place of the default, or "".
 	ChosenOverlay string
-	// NeedsApproval makes each new server wait for Approve.
+	// NeedsApproval makes each new server wait for Approve. One whose token an API key created always waits.
 	NeedsApproval bool
 	// Leader is nil on a single server.
 	Leader *Leader

@@ -173,7 +173,7 @@ CreateDiskImage:
   checksums: URL of a list of SHA-256 or SHA-512 checksums, against which url is verified.
 
 CreateKey:
-  _: A request to create an API key. Without a role and without grants, the role is admin.
+  _: A request to create an API key. Without a role and without grants, the role is sandboxes.
   role: {enum: [viewer, sandboxes, admin, none]}
   user: "The user who will own it. Default: the calling user or, if the caller is not a user, the project."
   ttl_seconds:

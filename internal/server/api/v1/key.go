@@ -94,7 +94,7 @@ type keyBody struct {
 	May        []string `json:"may"`
 }
 
-// UnmarshalJSON rejects unknown fields. Otherwise a misspelled "role" would create an admin key.
+// UnmarshalJSON rejects unknown fields. Otherwise a misspelled "role" would create a key with the default role.
 func (b *keyBody) UnmarshalJSON(text []byte) error {
 	type plain keyBody
 	d := json.NewDecoder(bytes.NewReader(text))
@@ -108,7 +108,7 @@ func (h *keyHandler) create(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 	httpio.SetRequestedName(r, body.Name)
-	role := types.KeyAdmin // the default of clients that predate roles
+	role := types.KeySandboxes
 	switch {
 	case body.Role != nil:
 		role = types.KeyRole(*body.Role)
