@@ -42,7 +42,7 @@ var onlyImports = map[string][]string{
 	"internal/lib":              {"internal/lib"},
 	"internal/core/types":       {"internal/core/errdefs"},
 	"internal/server/scheduler": {"internal/core/errdefs", "internal/core/types"},
-	"internal/guest":            {"internal/core/activity", "internal/guest", "internal/lib/closefds", "internal/lib/retry", "internal/lib/workingset", "internal/rpc/gen", "internal/rpc/resume"},
+	"internal/guest":            {"internal/core/activity", "internal/guest", "internal/lib/closefds", "internal/lib/retry", "internal/lib/tartree", "internal/lib/workingset", "internal/rpc/gen", "internal/rpc/resume"},
 	"internal/engine/gvisor":    {"internal/core/errdefs", "internal/core/types", "internal/engine", "internal/lib"},
 	"cmd/cloister-guest":        {"internal/engine/qemu/vminit", "internal/guest"},
 	"cmd/cloister-sentry":       {"internal/engine/gvisor/sentrymain"},

@@ -60,12 +60,13 @@ func expectTree(t *testing.T, dir string) {
 	}
 }
 
+// The tests in this file use an agent that cannot stream directories. Package guestcmd tests the current one.
 func TestCopyTrees(t *testing.T) {
 	w := newWorld(t)
 	src, dst := filepath.Join(t.TempDir(), "data"), t.TempDir()
 	tree(t, src)
 	r := w.do("sandbox", "cp", "-u", "ada", src, w.id+":/work/new")
-	if r.code != 0 || !strings.Contains(r.err, "skipped 1 links") {
+	if r.code != 1 || !strings.Contains(r.err, `lacks 1 of the files, such as "link"`) || os.Remove(filepath.Join(src, "link")) != nil {
 		t.Fatalf("%+v", r)
 	}
 	expectTree(t, filepath.Join(w.guest.root, "work/new"))

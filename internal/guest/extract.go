@@ -2,6 +2,7 @@ package guest
 
 import (
 	"archive/tar"
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -180,16 +181,33 @@ func (x *extractor) writeDir(rel string, h *tar.Header) error {
 	return x.root.Chmod(rel, x.perm(h))
 }
 
-// writeFile replaces an existing file with a new one, so that hard links and open descriptors are not affected.
+// writeFile replaces an existing file with a new one once that is complete, so that hard links and open descriptors are not affected.
 func (x *extractor) writeFile(rel string, h *tar.Header) error {
-	if err := x.removeExisting(rel); err != nil {
-		return err
+	const flags = os.O_WRONLY | os.O_CREATE | os.O_EXCL
+	name := rel
+	f, err := x.root.OpenFile(name, flags, 0o600)
+	if errors.Is(err, fs.ErrExist) {
+		if info, err := x.root.Lstat(rel); err == nil && info.IsDir() {
+			return &fs.PathError{Op: "replace", Path: rel, Err: syscall.EISDIR}
+		}
+		name = path.Join(path.Dir(rel), spoolPrefix+rand.Text())
+		f, err = x.root.OpenFile(name, flags, 0o600)
 	}
-	f, err := x.root.OpenFile(rel, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
 	if err != nil {
 		return err
 	}
-	err = copyThrough(f, x.archive, x.buf)
+	if err = x.fill(f, name, h); err == nil && name != rel {
+		err = x.root.Rename(name, rel)
+	}
+	if err != nil {
+		_ = x.root.Remove(name) // the first error says more
+	}
+	return err
+}
+
+// fill writes and closes a new file.
+func (x *extractor) fill(f *os.File, rel string, h *tar.Header) error {
+	err := copyThrough(f, x.archive, x.buf)
 	if err == nil && os.Getuid() == 0 {
 		err = f.Chown(x.uid, x.gid)
 	}

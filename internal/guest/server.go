@@ -209,6 +209,8 @@ func (s *Server) routes() http.Handler {
 		w.WriteHeader(http.StatusNoContent)
 	})
 	mux.HandleFunc("POST /files/compose", s.postCompose)
+	mux.HandleFunc("GET /files/tree", s.getTree)
+	mux.HandleFunc("POST /files/tree", s.postTree)
 	mux.HandleFunc("POST /init", s.postInit)
 	mux.HandleFunc("POST /copy", s.postCopy)
 	mux.HandleFunc("POST /accounts", s.postAccounts)

@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"strconv"
 	"strings"
 	"sync"
 	"time"
@@ -34,6 +35,8 @@ type written struct {
 	Name     string            `json:"name"`
 	Type     string            `json:"type"`
 	Metadata map[string]string `json:"metadata,omitempty"`
+	// Exact confirms the mode and the time that the request has given.
+	Exact bool `json:"exact,omitempty"`
 }
 
 // upload is one request to write files.
@@ -45,6 +48,9 @@ type upload struct {
 	metadata map[string]string
 	buf      []byte
 	done     []written
+	// modified and mode are set on the file, unless modified is zero.
+	modified time.Time
+	mode     fs.FileMode
 }
 
 // postFiles handles POST /files. Files that were written before an error are not deleted.
@@ -78,6 +84,13 @@ func (s *Server) newUpload(r *http.Request) (*upload, error) {
 		return nil, err
 	}
 	u := &upload{account: a, path: query.Get("path"), settings: set, locks: &s.uploads}
+	if query.Has("modified") {
+		mode, modeErr := strconv.ParseUint(query.Get("mode"), 10, 9)
+		if u.modified, err = time.Parse(time.RFC3339, query.Get("modified")); err != nil || modeErr != nil {
+			return nil, httpErrorf(http.StatusBadRequest, "modified must be a time in RFC 3339, and mode a decimal number up to 511")
+		}
+		u.mode = fs.FileMode(mode)
+	}
 	u.metadata, err = metadataOf(r.Header)
 	return u, err
 }
@@ -211,8 +224,12 @@ func (u *upload) file(name string, size int64, content func(io.Writer) error) er
 	if broken := (*brokenBodyError)(nil); errors.As(err, &broken) {
 		return httpErrorf(http.StatusBadRequest, "%v", broken)
 	}
+	exact := !u.modified.IsZero()
+	if err == nil && exact {
+		err = errors.Join(os.Chmod(path, u.mode), os.Chtimes(path, time.Time{}, u.modified)) //nolint:gosec // Any path may be written.
+	}
 	if err == nil {
-		u.done = append(u.done, written{Path: path, Name: filepath.Base(path), Type: "file", Metadata: u.metadata})
+		u.done = append(u.done, written{Path: path, Name: filepath.Base(path), Type: "file", Metadata: u.metadata, Exact: exact})
 	}
 	return err
 }

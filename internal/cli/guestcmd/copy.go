@@ -8,6 +8,7 @@ import (
 	"os"
 	"path"
 	"strings"
+	"time"
 
 	"github.com/spf13/cobra"
 
@@ -22,11 +23,12 @@ const stream = "-"
 type Files interface {
 	Stat(ctx context.Context, remote string) (*filesystem.EntryInfo, error)
 	IsDir(ctx context.Context, remote string) bool
-	MakeDir(ctx context.Context, remote string) (string, error)
-	List(ctx context.Context, remote string, levels uint32) (string, []*filesystem.EntryInfo, error)
 	Upload(ctx context.Context, remote string, r io.Reader, length int64) (string, error)
+	Put(ctx context.Context, remote string, r io.Reader, length int64, mode fs.FileMode, modified time.Time) error
 	Download(ctx context.Context, remote string, open func() (io.Writer, error)) error
-	Chmod(ctx context.Context, mode fs.FileMode, paths []string) error
+	// PutTree and Tree transfer the contents of a directory as a tar stream.
+	PutTree(ctx context.Context, remote string, packed io.Reader) error
+	Tree(ctx context.Context, remote string) (io.ReadCloser, error)
 }
 
 // Copier copies files between this host and a sandbox, VM or volume.
@@ -35,8 +37,41 @@ type Copier struct {
 	// In and Out are used for the path "-".
 	In  io.Reader
 	Out io.Writer
-	// Skipped counts links and special files, which are not copied.
-	Skipped int
+	// Shared lets all remote users write the uploads that they can read, and takes that permission from downloads.
+	Shared bool
+	// NoHardLinks uploads each name of a file as a separate file.
+	NoHardLinks bool
+
+	skipped []string
+}
+
+// remoteMode returns the permissions that an upload gets.
+func (c *Copier) remoteMode(mode fs.FileMode) fs.FileMode {
+	switch {
+	case !c.Shared:
+		return mode
+	case mode&0o004 == 0:
+		return mode.Perm()
+	case mode&0o111 != 0:
+		return 0o777
+	}
+	return 0o666
+}
+
+// localMode returns the permissions that a download gets. The setuid, setgid and sticky bits are never among them.
+func (c *Copier) localMode(mode fs.FileMode) fs.FileMode {
+	if c.Shared && mode&0o002 != 0 {
+		mode &^= 0o022
+	}
+	return mode.Perm()
+}
+
+// complete returns err, or else an error if a file was skipped.
+func (c *Copier) complete(err error, why string) error {
+	if err != nil || len(c.skipped) == 0 {
+		return err
+	}
+	return fmt.Errorf("the copy lacks %d of the files, such as %.200q: %s", len(c.skipped), c.skipped[0], why)
 }
 
 // Copy returns the cp command.
@@ -49,7 +84,8 @@ func (p *GuestType) Copy() *cobra.Command {
 			"Write one side as " + p.Ref + ":PATH. A relative PATH starts at the user's home directory. Use - for\n" +
 			"standard input or output when copying a single file.\n\n" +
 			"As with cp -r, a source is copied into a target that is a directory, and a source with a trailing /.\n" +
-			"copies only its contents. Permissions are preserved. Links and special files are skipped.",
+			"copies only its contents. Links, permissions and modification times are preserved. If a directory\n" +
+			"has devices, FIFOs or sockets, the command copies the rest and fails.",
 		Example:           strings.NewReplacer("GROUP", p.Group, "REF", p.ExampleRef).Replace("  cloister GROUP cp ./data REF:/home/user/data\n  cloister GROUP cp REF:out.csv .\n  cloister GROUP cp REF:out.csv - | head"),
 		Args:              command.Exactly(2, "a source and a target"),
 		ValidArgsFunction: p.completeCopy,
@@ -65,14 +101,9 @@ func (p *GuestType) Copy() *cobra.Command {
 			}
 			cp := &Copier{Guest: g, In: p.In, Out: p.Out}
 			if to != nil {
-				err = cp.CopyIn(c.Context(), args[0], to[2])
-			} else {
-				err = cp.CopyOut(c.Context(), from[2], args[1])
+				return cp.CopyIn(c.Context(), args[0], to[2])
 			}
-			if cp.Skipped > 0 {
-				_, _ = fmt.Fprintf(p.Err, "skipped %d links and special files; to copy them, use tar with `cloister %s exec`\n", cp.Skipped, p.Group)
-			}
-			return err
+			return cp.CopyOut(c.Context(), from[2], args[1])
 		},
 	}
 	c.Flags().StringVarP(&user, "user", "u", "", "`user` in the "+p.Kind+" who owns the copied files (default: "+p.User+")")
@@ -109,11 +140,24 @@ func (c *Copier) CopyIn(ctx context.Context, local, remote string) error {
 	case !info.Mode().IsRegular() && info.Mode()&os.ModeNamedPipe == 0:
 		return fmt.Errorf("copy %s: not a file or directory", local)
 	}
-	var modes modes
-	if err := c.copyFileIn(ctx, local, remote, &modes); err != nil {
+	return c.copyFileIn(ctx, local, remote)
+}
+
+func (c *Copier) copyFileIn(ctx context.Context, local, remote string) error {
+	f, err := os.Open(local) //nolint:gosec // the path comes from the user
+	if err != nil {
 		return err
 	}
-	return c.apply(ctx, modes)
+	defer func() { _ = f.Close() }() // read-only
+	info, err := f.Stat()
+	if err != nil {
+		return err
+	}
+	length := int64(-1)
+	if info.Mode().IsRegular() {
+		length = info.Size()
+	}
+	return c.Guest.Put(ctx, remote, f, length, c.remoteMode(info.Mode().Perm()), info.ModTime())
 }
 
 // CopyOut downloads a file or directory to a local path.
@@ -128,16 +172,31 @@ func (c *Copier) CopyOut(ctx context.Context, remote, local string) error {
 	if err != nil {
 		return err
 	}
-	if info, err := os.Stat(local); err == nil && info.IsDir() {
-		local = path.Join(local, leaf(remote)) // use the name from the user; the guest's is untrusted
+	if info, err := os.Stat(local); err == nil && info.IsDir() && leaf(remote) != "" {
+		local = path.Join(local, leaf(remote))             // use the name from the user; the guest's is untrusted
+		if target, err := os.Readlink(local); err == nil { // an earlier copy could have created it
+			return fmt.Errorf("%s is a link to %.200q: remove it, or give that path as the target", local, target)
+		}
 	}
 	if !isDir(e) {
 		if strings.HasSuffix(local, "/") {
 			return fmt.Errorf("directory %s does not exist: create it, or omit the trailing slash to use that name for the file", local)
 		}
-		return writeLocal(local, perm(e), c.download(ctx, remote))
+		return writeLocal(local, c.attributesOf(e), c.download(ctx, remote))
 	}
-	return c.copyTreeOut(ctx, remote, local, perm(e))
+	return c.copyTreeOut(ctx, remote, local, c.attributesOf(e))
+}
+
+func isDir(e *filesystem.EntryInfo) bool {
+	return e.GetType() == filesystem.FileType_FILE_TYPE_DIRECTORY
+}
+
+func (c *Copier) attributesOf(e *filesystem.EntryInfo) attributes {
+	a := attributes{mode: c.localMode(fs.FileMode(e.GetMode()))}
+	if e.GetModifiedTime() != nil {
+		a.modified = e.GetModifiedTime().AsTime()
+	}
+	return a
 }
 
 // download returns a function that writes out a remote file.

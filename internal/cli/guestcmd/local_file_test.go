@@ -26,11 +26,6 @@ func (oneFile) Stat(_ context.Context, remote string) (*filesystem.EntryInfo, er
 	return &filesystem.EntryInfo{Path: remote, Type: filesystem.FileType_FILE_TYPE_DIRECTORY, Mode: 0o755}, nil
 }
 
-func (g oneFile) List(ctx context.Context, _ string, _ uint32) (string, []*filesystem.EntryInfo, error) {
-	e, err := g.Stat(ctx, "/d/f")
-	return "/d", []*filesystem.EntryInfo{e}, err
-}
-
 func (g oneFile) Download(_ context.Context, _ string, open func() (io.Writer, error)) error {
 	w, err := open()
 	if err != nil {
@@ -40,13 +35,7 @@ func (g oneFile) Download(_ context.Context, _ string, open func() (io.Writer, e
 	return g.err
 }
 
-// oneFileVolume sends the directory as a tar stream.
-type oneFileVolume struct {
-	oneFile
-	treeFiles
-}
-
-func (g oneFileVolume) Tree(context.Context, string) (io.ReadCloser, error) {
+func (g oneFile) Tree(context.Context, string) (io.ReadCloser, error) {
 	var b bytes.Buffer
 	w := tar.NewWriter(&b)
 	_ = w.WriteHeader(&tar.Header{Name: "f", Mode: 0o644, Size: 3})
@@ -67,7 +56,6 @@ func TestDownloadReplacesFileOnlyWhenComplete(t *testing.T) {
 			{oneFile{err: end}, "/d/f", "f"},
 			{oneFile{err: end}, "/d/f", "link"},
 			{oneFile{err: end}, "/d/.", "."},
-			{oneFileVolume{oneFile: oneFile{err: end}}, "/d/.", "."},
 		} {
 			dir := t.TempDir()
 			file := filepath.Join(dir, "f")

@@ -2,6 +2,7 @@ package guestcmd
 
 import (
 	"archive/tar"
+	"bufio"
 	"context"
 	"errors"
 	"fmt"
@@ -9,163 +10,132 @@ import (
 	"io/fs"
 	"os"
 	"path"
-	"path/filepath"
 	"slices"
 	"strings"
+	"time"
+
+	"github.com/cloister-dev/cloister/internal/lib/tartree"
 )
 
-// treeFiles is implemented by Files that transfer a directory as one tar stream.
-type treeFiles interface {
-	PutTree(ctx context.Context, remote string, packed io.Reader) error
-	Tree(ctx context.Context, remote string) (io.ReadCloser, error)
-}
+const specialFiles = "devices, FIFOs and sockets cannot be copied"
 
-// sendTree uploads the directory local as remote. The files become writable by every user of a sandbox, and executables stay executable.
-func (c *Copier) sendTree(ctx context.Context, to treeFiles, local, remote string) error {
+// copyTreeIn uploads the directory local as remote.
+func (c *Copier) copyTreeIn(ctx context.Context, local, remote string) error {
+	if g := c.olderAgent(ctx); g != nil {
+		return c.complete(c.sendFiles(ctx, g, local, remote), olderAgentFiles)
+	}
+	opt := tartree.Options{NoHardLinks: c.NoHardLinks, Edit: c.editUpload}
+	if remote = path.Clean(remote); leaf(remote) != "" && !c.Guest.IsDir(ctx, remote) { // a new directory gets the mode and the time of its source
+		remote, opt.Top = path.Dir(remote), path.Base(remote)
+	}
 	r, w := io.Pipe()
 	sent := make(chan error, 1)
 	go func() {
-		err := c.pack(ctx, w, local)
+		buffered := bufio.NewWriterSize(w, 256<<10)
+		err := tartree.Write(ctx, buffered, local, opt)
+		if err == nil {
+			err = buffered.Flush()
+		}
 		_ = w.CloseWithError(err) // never fails
 		sent <- err
 	}()
-	err := to.PutTree(ctx, remote, r)
+	err := c.Guest.PutTree(ctx, remote, r)
 	_ = r.CloseWithError(io.ErrClosedPipe) // never fails; stops the sender
 	if packErr := <-sent; packErr != nil && !errors.Is(packErr, io.ErrClosedPipe) {
 		return packErr // the cause of the truncated upload
 	}
-	return err
+	return c.complete(err, specialFiles)
 }
 
-func (c *Copier) pack(ctx context.Context, w io.Writer, local string) error {
-	to := tar.NewWriter(w)
-	local, err := filepath.EvalSymlinks(local) // follow a source that is itself a link
-	if err != nil {
-		return err
+func (c *Copier) editUpload(h *tar.Header) bool {
+	if h.Typeflag == tar.TypeFifo {
+		c.skipped = append(c.skipped, h.Name)
+		return false
 	}
-	err = filepath.WalkDir(local, func(at string, d fs.DirEntry, err error) error {
-		if err != nil || at == local {
-			return err
-		}
-		if ctx.Err() != nil {
-			return ctx.Err()
-		}
-		rel, err := filepath.Rel(local, at)
-		if err != nil {
-			return err
-		}
-		return c.packOne(to, d, at, filepath.ToSlash(rel))
-	})
-	if err != nil {
-		return err
-	}
-	return to.Close()
+	h.Mode = int64(c.remoteMode(fs.FileMode(h.Mode))) //nolint:gosec // 12 bits
+	return true
 }
 
-func (c *Copier) packOne(to *tar.Writer, d fs.DirEntry, at, rel string) error {
-	h := &tar.Header{Name: rel, Mode: 0o666, Format: tar.FormatPAX}
-	switch d.Type() { //nolint:exhaustive // other types are skipped
-	case fs.ModeDir:
-		h.Typeflag, h.Name, h.Mode = tar.TypeDir, rel+"/", 0o777
-		return to.WriteHeader(h)
-	case fs.ModeSymlink:
-		target, err := os.Readlink(at)
-		if err != nil {
-			return err
-		}
-		h.Typeflag, h.Linkname = tar.TypeSymlink, target
-		return to.WriteHeader(h)
-	case 0:
-	default:
-		c.Skipped++
-		return nil
+// download is a local directory that is being filled. The remote names are untrusted, and cannot escape it.
+type download struct {
+	root *os.Root
+	dirs []directory
+}
+
+type directory struct {
+	name string
+	attributes
+}
+
+// copyTreeOut downloads the directory remote as local, which gets the given attributes if it is new.
+func (c *Copier) copyTreeOut(ctx context.Context, remote, local string, top attributes) (err error) {
+	var d download
+	if _, err := os.Stat(local); errors.Is(err, fs.ErrNotExist) {
+		d.dirs = []directory{{".", top}}
 	}
-	f, err := os.Open(at) //nolint:gosec // the path comes from the user
-	if err != nil {
+	if err := os.MkdirAll(local, 0o755); err != nil { //nolint:gosec // as mkdir -p does
 		return err
 	}
-	defer func() { _ = f.Close() }() // read-only
-	info, err := f.Stat()
-	if err != nil {
+	if d.root, err = os.OpenRoot(local); err != nil {
 		return err
 	}
-	h.Typeflag, h.Size = tar.TypeReg, info.Size()
-	if info.Mode()&0o111 != 0 {
-		h.Mode = 0o777
+	defer func() { _ = d.root.Close() }() // read-only
+	if g := c.olderAgent(ctx); g != nil {
+		err = c.complete(c.receiveFiles(ctx, g, &d, remote, "."), olderAgentFiles)
+	} else {
+		err = c.complete(c.receiveTree(ctx, &d, remote), specialFiles)
 	}
-	if err := to.WriteHeader(h); err != nil {
-		return err
-	}
-	n, err := io.Copy(to, io.LimitReader(f, h.Size))
-	if err == nil && n < h.Size {
-		err = fmt.Errorf("%s shrank while it was being copied: try again", at)
+	for _, dir := range slices.Backward(d.dirs) { // last, so that read-only directories can be filled
+		err = errors.Join(err, d.root.Chtimes(dir.name, time.Time{}, dir.modified), d.root.Chmod(dir.name, dir.mode))
 	}
 	return err
 }
 
-// receiveTree downloads the directory remote as local, which gets mode if it is new. The volume's names are untrusted, and must not escape
-// local.
-func (c *Copier) receiveTree(ctx context.Context, from treeFiles, remote, local string, mode fs.FileMode) error {
-	body, err := from.Tree(ctx, remote)
+func (d *download) makeDir(name string, a attributes) error {
+	err := d.root.MkdirAll(name, 0o700)
+	if err == nil {
+		d.dirs = append(d.dirs, directory{name, a})
+	}
+	return err
+}
+
+func (c *Copier) receiveTree(ctx context.Context, d *download, remote string) error {
+	body, err := c.Guest.Tree(ctx, remote)
 	if err != nil {
 		return err
 	}
 	defer func() { _ = body.Close() }() // read below
-	dirs := []*tar.Header{}
-	if _, err := os.Stat(local); errors.Is(err, fs.ErrNotExist) {
-		dirs = append(dirs, &tar.Header{Name: ".", Mode: int64(mode.Perm())})
-	}
-	if err := os.MkdirAll(local, newDirMode); err != nil {
-		return err
-	}
-	root, err := os.OpenRoot(local)
-	if err != nil {
-		return err
-	}
-	defer func() { _ = root.Close() }() // read-only
 	for all := tar.NewReader(body); ; {
 		h, err := all.Next()
 		if errors.Is(err, io.EOF) {
-			break
+			return nil
 		}
 		if err != nil {
 			return fmt.Errorf("copy %s: the response was interrupted: %w", remote, err)
 		}
-		h.Name = strings.TrimPrefix(path.Clean("/"+h.Name), "/")
-		if h.Typeflag == tar.TypeDir {
-			dirs = append(dirs, h)
-		}
-		if err := c.unpackOne(root, h, all); err != nil {
+		if err := c.unpackOne(d, h, all); err != nil {
 			return err
 		}
 	}
-	var failed []error
-	for _, d := range slices.Backward(dirs) { // last, so that read-only directories can be filled
-		failed = append(failed, root.Chmod(d.Name, fs.FileMode(d.Mode)&fs.ModePerm)) //nolint:gosec // 9 bits
-	}
-	return errors.Join(failed...)
 }
 
-func (c *Copier) unpackOne(root *os.Root, h *tar.Header, from io.Reader) error {
+func relative(name string) string { return strings.TrimPrefix(path.Clean("/"+name), "/") }
+
+func (c *Copier) unpackOne(d *download, h *tar.Header, from io.Reader) error {
+	name, a := relative(h.Name), attributes{c.localMode(h.FileInfo().Mode()), h.ModTime}
 	switch h.Typeflag {
 	case tar.TypeDir:
-		err := root.Mkdir(h.Name, 0o700)
-		if errors.Is(err, fs.ErrExist) {
-			return nil
-		}
-		return err
-	case tar.TypeSymlink:
-		if err := root.Remove(h.Name); err != nil && !errors.Is(err, fs.ErrNotExist) {
-			return err
-		}
-		return root.Symlink(h.Linkname, h.Name)
+		return d.makeDir(name, a)
 	case tar.TypeReg:
-	default:
-		c.Skipped++
-		return nil
+		return replaceFile(d.root, name, a, func(w io.Writer) error {
+			_, err := io.Copy(w, from)
+			return err
+		})
+	case tar.TypeSymlink:
+		return replaceWith(d.root, name, func(partial string) error { return d.root.Symlink(h.Linkname, partial) })
+	case tar.TypeLink:
+		return replaceWith(d.root, name, func(partial string) error { return d.root.Link(relative(h.Linkname), partial) })
 	}
-	return replaceFile(root, h.Name, h.FileInfo().Mode().Perm(), func(w io.Writer) error {
-		_, err := io.Copy(w, from)
-		return err
-	})
+	c.skipped = append(c.skipped, name)
+	return nil
 }

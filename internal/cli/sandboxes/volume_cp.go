@@ -21,9 +21,10 @@ func (vc volumeCommands) volumeCopy() *cobra.Command {
 			"The volume must be shared, or not mounted by any sandbox. Write one side as NAME:PATH. Use - for\n" +
 			"standard input or output when copying a single file.\n\n" +
 			"As with cp -r, a source is copied into a target that is a directory, and a source with a trailing /.\n" +
-			"copies only its contents. Links are preserved, but a source that is itself a link is followed.\n" +
-			"Special files are skipped. Copied files are writable by every user in a sandbox, and executables\n" +
-			"stay executable.",
+			"copies only its contents. Links and modification times are preserved, but a source that is itself a\n" +
+			"link is followed. If a directory has devices, FIFOs or sockets, the command copies the rest and fails.\n\n" +
+			"Files that all users can read become writable by every user in a sandbox. Others retain their\n" +
+			"permissions. A download is never writable by all users.",
 		Example: "  cloister volume cp ./data/. training:/\n  cloister volume cp training:/out.csv .",
 		Args:    command.Exactly(2, "a source and a target"),
 		RunE: func(c *cobra.Command, args []string) error {
@@ -39,16 +40,11 @@ func (vc volumeCommands) volumeCopy() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			cp := &guestcmd.Copier{Guest: files, In: vc.In, Out: vc.Out}
+			cp := &guestcmd.Copier{Guest: files, In: vc.In, Out: vc.Out, Shared: true, NoHardLinks: files.HostPath != ""}
 			if to != nil {
-				err = cp.CopyIn(c.Context(), args[0], "/"+to[2])
-			} else {
-				err = cp.CopyOut(c.Context(), "/"+from[2], args[1])
+				return cp.CopyIn(c.Context(), args[0], "/"+to[2])
 			}
-			if cp.Skipped > 0 {
-				_, _ = fmt.Fprintf(vc.Err, "skipped %d special files; to copy them, mount the volume in a sandbox and use tar\n", cp.Skipped)
-			}
-			return err
+			return cp.CopyOut(c.Context(), "/"+from[2], args[1])
 		},
 	}
 }

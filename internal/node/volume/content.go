@@ -366,7 +366,7 @@ func (q *request) write() (err error) {
 		}
 	}()
 	if err = sparse.Copy(f, &sizedAhead{Reader: q.r.Body, file: f}); err == nil {
-		err = cmp.Or(owner.apply(q.root, part), f.Sync())
+		err = cmp.Or(owner.apply(q.root, part), q.setTime(part), f.Sync())
 	}
 	if err = errors.Join(err, f.Close()); err != nil {
 		return err

@@ -7,6 +7,7 @@ import (
 	"os"
 	"path"
 	"strconv"
+	"time"
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 )
@@ -145,4 +146,16 @@ func (q *request) change() error {
 		return err
 	}
 	return q.stat()
+}
+
+// setTime gives a file the modification time in the query, if that has one.
+func (q *request) setTime(name string) error {
+	if !q.query.Has("modified") {
+		return nil
+	}
+	at, err := time.Parse(time.RFC3339, q.query.Get("modified"))
+	if err != nil {
+		return errdefs.Invalidf("modified %.40q: expected a time in RFC 3339", q.query.Get("modified"))
+	}
+	return q.root.Chtimes(name, time.Time{}, at)
 }

@@ -45,8 +45,10 @@ func (q *request) sendTree() error {
 	defer func() { _ = top.Close() }() // read-only
 	q.w.Header().Set("Content-Type", "application/x-tar")
 	s := &treeSender{to: tar.NewWriter(q.w), raw: q.w, exact: q.query.Get(exactParam) == "true"}
-	if s.exact {
+	if s.exact || q.query.Has("links") {
 		s.links = filetree.Links{}
+	}
+	if s.exact {
 		err = s.add(q.r.Context(), top, info, ".")
 	}
 	if err == nil {
@@ -142,6 +144,8 @@ type treeReceiver struct {
 	retainer *retainer
 	// foreign is as in request.
 	foreign bool
+	// created are the new directories of a user's upload. Their files change their times.
+	created []*tar.Header
 }
 
 // receiveTree extracts a tar stream into a directory. If the stream is interrupted, the files received so far remain.
@@ -193,6 +197,11 @@ func (t *treeReceiver) takeAll(from *tar.Reader) error {
 	}
 	if err := t.Finish(); err != nil {
 		return err
+	}
+	for _, h := range t.created {
+		if err := t.SetTime(h.Name, t.metadata(h)); err != nil {
+			return err
+		}
 	}
 	if t.newOwner == nil && !t.changed.IsZero() {
 		origin.MarkCopy(t.Root.Name(), t.changed)
@@ -260,6 +269,7 @@ func (t *treeReceiver) dir(h *tar.Header) error {
 	if t.newOwner == nil {
 		return nil
 	}
+	t.created = append(t.created, h)
 	return t.Finish() // its files inherit from it, and the stream may be interrupted
 }
 
@@ -273,11 +283,14 @@ func (t *treeReceiver) removeExisting(name string) error {
 	return err
 }
 
-// metadata returns what an entry gets. A user's upload can set only the mode.
+// metadata returns what an entry gets. A user's upload can set only the mode and the time.
 func (t *treeReceiver) metadata(h *tar.Header) filetree.Metadata {
 	m := filetree.MetadataOf(h, func(record string) (string, bool) { return strings.CutPrefix(record, xattr) })
 	if t.newOwner != nil {
-		return filetree.Metadata{UID: t.newOwner.uid, GID: t.newOwner.gid, Mode: m.Mode}
+		if h.ModTime.Unix() == 0 { // the stream has no times
+			m.ModTime = time.Time{}
+		}
+		return filetree.Metadata{UID: t.newOwner.uid, GID: t.newOwner.gid, Mode: m.Mode, ModTime: m.ModTime}
 	}
 	return m
 }

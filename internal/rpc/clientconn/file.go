@@ -10,6 +10,7 @@ import (
 	"net/http"
 	"net/url"
 	"strconv"
+	"time"
 
 	"connectrpc.com/connect"
 
@@ -32,18 +33,21 @@ func (g *Guest) IsDir(ctx context.Context, remote string) bool {
 	return err == nil && r.GetEntry().GetType() == filesystem.FileType_FILE_TYPE_DIRECTORY
 }
 
-// MakeDir creates a directory and returns its absolute path.
-func (g *Guest) MakeDir(ctx context.Context, remote string) (string, error) {
+// MakeDir creates a directory with the given permissions.
+func (g *Guest) MakeDir(ctx context.Context, remote string, mode fs.FileMode) error {
 	r, err := g.files.MakeDir(ctx, &filesystem.MakeDirRequest{Path: remote})
 	if err != nil {
-		return "", g.fileError(ctx, "create directory", remote, err)
+		return g.fileError(ctx, "create directory", remote, err)
 	}
-	return r.GetEntry().GetPath(), nil
+	return g.chmod(ctx, r.GetEntry().GetPath(), mode, 0o755)
 }
 
-// Chmod sets the permissions of files.
-func (g *Guest) Chmod(ctx context.Context, mode fs.FileMode, paths []string) error {
-	return g.Command(ctx, "chmod", append([]string{strconv.FormatUint(uint64(mode), 8), "--"}, paths...)...)
+// chmod sets the permissions of a new file, unless they are the default.
+func (g *Guest) chmod(ctx context.Context, path string, mode, byDefault fs.FileMode) error {
+	if mode == byDefault {
+		return nil
+	}
+	return g.Command(ctx, "chmod", strconv.FormatUint(uint64(mode), 8), "--", path)
 }
 
 // List returns a directory's absolute path and its entries, to a depth of levels.
@@ -71,38 +75,63 @@ func (g *Guest) fileError(ctx context.Context, op, remote string, err error) err
 	return fmt.Errorf("%s %q: %w", op, remote, startError(err))
 }
 
-func (g *Guest) filesURL(remote string) string {
-	return g.URL + "/files?path=" + url.QueryEscape(remote)
+// filesURL returns the URL of a path on a route.
+func (g *Guest) filesURL(route, remote string) string {
+	return g.URL + route + "?" + url.Values{"path": {remote}, "username": {g.user}}.Encode()
+}
+
+// attributes returns the query that gives an uploaded file a mode and a modification time.
+func attributes(mode fs.FileMode, modified time.Time) url.Values {
+	query := permit(int(mode.Perm()))
+	query.Set("modified", modified.UTC().Format(time.RFC3339Nano))
+	return query
+}
+
+type writtenFile struct {
+	Path  string `json:"path"`
+	Exact bool   `json:"exact"`
+}
+
+// Put is like Upload, and also sets the permissions and the modification time. An agent before 0.7 does not set the time.
+func (g *Guest) Put(ctx context.Context, remote string, r io.Reader, length int64, mode fs.FileMode, modified time.Time) error {
+	file, err := g.upload(ctx, remote, "&"+attributes(mode, modified).Encode(), r, length)
+	if err != nil || file.Exact {
+		return err
+	}
+	return g.chmod(ctx, file.Path, mode.Perm(), 0o644)
 }
 
 // Upload writes length bytes of r, or all of r if length is -1, to a file in the sandbox and returns its absolute path.
 func (g *Guest) Upload(ctx context.Context, remote string, r io.Reader, length int64) (string, error) {
+	file, err := g.upload(ctx, remote, "", r, length)
+	return file.Path, err
+}
+
+func (g *Guest) upload(ctx context.Context, remote, query string, r io.Reader, length int64) (none writtenFile, _ error) {
 	if length == 0 {
 		r = http.NoBody // otherwise 0 means an unknown length
 	}
-	req, err := http.NewRequestWithContext(ctx, http.MethodPost, g.filesURL(remote), io.NopCloser(r))
+	req, err := http.NewRequestWithContext(ctx, http.MethodPost, g.filesURL("/files", remote)+query, io.NopCloser(r))
 	if err != nil {
-		return "", err
+		return none, err
 	}
 	req.Header.Set("Content-Type", "application/octet-stream")
 	req.ContentLength = length
 	resp, err := g.Do(req)
 	if err != nil {
-		return "", g.fileError(ctx, "upload", remote, err)
+		return none, g.fileError(ctx, "upload", remote, err)
 	}
 	defer func() { _ = resp.Body.Close() }() // read below
-	var written []struct {
-		Path string `json:"path"`
-	}
+	var written []writtenFile
 	if err := json.NewDecoder(io.LimitReader(resp.Body, 1<<20)).Decode(&written); err != nil || len(written) != 1 {
-		return "", fmt.Errorf("upload %q: the sandbox's response lists no file", remote)
+		return none, fmt.Errorf("upload %q: the sandbox's response lists no file", remote)
 	}
-	return written[0].Path, nil
+	return written[0], nil
 }
 
 // Download copies a file from the sandbox to the writer that open returns. It calls open only after a successful response.
 func (g *Guest) Download(ctx context.Context, remote string, open func() (io.Writer, error)) error {
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, g.filesURL(remote), http.NoBody)
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, g.filesURL("/files", remote), http.NoBody)
 	if err != nil {
 		return err
 	}
@@ -120,4 +149,43 @@ func (g *Guest) Download(ctx context.Context, remote string, open func() (io.Wri
 		return fmt.Errorf("download %q: %w", remote, err)
 	}
 	return nil
+}
+
+// HasTrees reports whether the agent serves PutTree and Tree, which one before 0.7 does not.
+func (g *Guest) HasTrees(ctx context.Context) bool {
+	body, err := g.tree(ctx, http.MethodHead, "", http.NoBody)
+	if err == nil {
+		_ = body.Close() // empty
+	}
+	return !client.IsNotFound(err)
+}
+
+// PutTree creates a directory and its parents, and extracts a tar stream into it.
+func (g *Guest) PutTree(ctx context.Context, remote string, tar io.Reader) error {
+	body, err := g.tree(ctx, http.MethodPost, remote, io.NopCloser(tar))
+	if err != nil {
+		return g.fileError(ctx, "upload", remote, err)
+	}
+	return body.Close()
+}
+
+// Tree returns a directory's contents as a tar stream, which the caller must close.
+func (g *Guest) Tree(ctx context.Context, remote string) (io.ReadCloser, error) {
+	body, err := g.tree(ctx, http.MethodGet, remote, http.NoBody)
+	if err != nil {
+		return nil, g.fileError(ctx, "download", remote, err)
+	}
+	return body, nil
+}
+
+func (g *Guest) tree(ctx context.Context, method, remote string, body io.Reader) (io.ReadCloser, error) {
+	req, err := http.NewRequestWithContext(ctx, method, g.filesURL("/files/tree", remote), body)
+	if err != nil {
+		return nil, err
+	}
+	resp, err := g.Do(req)
+	if err != nil {
+		return nil, err
+	}
+	return resp.Body, nil
 }

@@ -31,6 +31,7 @@ type Guest struct {
 	URL string
 	// Notify, if set, is told why a running command waits. It is called from another goroutine.
 	Notify func(text string)
+	user   string
 	http   *http.Client
 	// api is queried for the sandbox's state if the agent stops responding.
 	api     *client.Client
@@ -79,7 +80,7 @@ func (c *Conn) Open(ctx context.Context, s client.Sandbox, user string) (*Guest,
 		return nil, err
 	}
 	hc := &http.Client{Transport: &guestTransport{next: c.http.Transport, token: s.AccessToken, user: user}}
-	g := &Guest{Sandbox: s, URL: base, http: hc, api: c.API, files: filesystemconnect.NewFilesystemClient(hc, base, connect.WithReadMaxBytes(maxMessage))}
+	g := &Guest{Sandbox: s, URL: base, user: user, http: hc, api: c.API, files: filesystemconnect.NewFilesystemClient(hc, base, connect.WithReadMaxBytes(maxMessage))}
 	resuming := &resume.Transport{Next: hc.Transport, Final: neverStarted, Waiting: g.reportReconnect}
 	g.process = processconnect.NewProcessClient(&http.Client{Transport: resuming}, base, connect.WithReadMaxBytes(maxMessage))
 	return g, nil

@@ -9,9 +9,11 @@ import (
 	"maps"
 	"net/http"
 	"net/url"
-	"path"
 	"strconv"
 	"strings"
+	"time"
+
+	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/cloister-dev/cloister/client"
 	"github.com/cloister-dev/cloister/internal/rpc/gen/envd/filesystem"
@@ -35,11 +37,8 @@ func (c *Conn) Volume(ctx context.Context, ref string) (*Volume, error) {
 	return &Volume{conn: c, Volume: v}, nil
 }
 
-// Uploaded files and directories are writable by every user of a sandbox, like those that the SDKs write.
-const (
-	openFile = 0o666
-	openDir  = 0o777
-)
+// openFile makes an upload writable by every user of a sandbox, like those of the SDKs.
+const openFile = 0o666
 
 // permit returns the query that sets a mode.
 func permit(mode int) url.Values { return url.Values{"mode": {strconv.Itoa(mode)}} }
@@ -49,10 +48,11 @@ type volumeEntry struct {
 	Name, Type, Path, Target string
 	Size                     int64
 	Mode                     uint32
+	Mtime                    time.Time
 }
 
 func (e *volumeEntry) info() *filesystem.EntryInfo {
-	out := &filesystem.EntryInfo{Name: e.Name, Path: e.Path, Size: e.Size, Mode: e.Mode}
+	out := &filesystem.EntryInfo{Name: e.Name, Path: e.Path, Size: e.Size, Mode: e.Mode, ModifiedTime: timestamppb.New(e.Mtime)}
 	switch e.Type {
 	case "file":
 		out.Type = filesystem.FileType_FILE_TYPE_FILE
@@ -118,36 +118,16 @@ func (v *Volume) IsDir(ctx context.Context, remote string) bool {
 	return err == nil && e.GetType() == filesystem.FileType_FILE_TYPE_DIRECTORY
 }
 
-// MakeDir creates a directory and its parents, and returns its absolute path.
-func (v *Volume) MakeDir(ctx context.Context, remote string) (string, error) {
-	query := permit(openDir)
-	query.Set("force", "true")
-	e, err := v.entry(ctx, &volumeRequest{op: "POST dir", path: remote, query: query})
-	return e.GetPath(), err
-}
-
-// List returns a directory's absolute path and its entries, to a depth of levels.
-func (v *Volume) List(ctx context.Context, remote string, levels uint32) (string, []*filesystem.EntryInfo, error) {
-	resp, err := v.do(ctx, &volumeRequest{op: "GET dir", path: remote, query: url.Values{"depth": {strconv.FormatUint(uint64(levels), 10)}}})
-	if err != nil {
-		return "", nil, err
-	}
-	defer func() { _ = resp.Body.Close() }() // read below
-	var all []volumeEntry
-	if err := json.NewDecoder(resp.Body).Decode(&all); err != nil {
-		return "", nil, fmt.Errorf("%s: read response: %w", remote, err)
-	}
-	out := make([]*filesystem.EntryInfo, 0, len(all))
-	for i := range all {
-		out = append(out, all[i].info())
-	}
-	return path.Clean("/" + remote), out, nil
-}
-
 // Upload writes length bytes of r, or all of r if length is -1, to a file and returns its absolute path.
 func (v *Volume) Upload(ctx context.Context, remote string, r io.Reader, length int64) (string, error) {
 	e, err := v.entry(ctx, &volumeRequest{op: "PUT file", path: remote, query: permit(openFile), body: io.NopCloser(r), length: length})
 	return e.GetPath(), err
+}
+
+// Put is like Upload, and also sets the permissions and the modification time.
+func (v *Volume) Put(ctx context.Context, remote string, r io.Reader, length int64, mode fs.FileMode, modified time.Time) error {
+	_, err := v.entry(ctx, &volumeRequest{op: "PUT file", path: remote, query: attributes(mode, modified), body: io.NopCloser(r), length: length})
+	return err
 }
 
 // Download copies a file to the writer that open returns. It calls open only after a successful response.
@@ -167,21 +147,6 @@ func (v *Volume) Download(ctx context.Context, remote string, open func() (io.Wr
 	return nil
 }
 
-// Chmod sets paths to 0777 if mode has any execute bit, and to 0666 otherwise, so they stay writable by all users.
-func (v *Volume) Chmod(ctx context.Context, mode fs.FileMode, paths []string) error {
-	open := openFile
-	if mode&0o111 != 0 {
-		open = openDir
-	}
-	for _, p := range paths {
-		body := fmt.Sprintf(`{"mode":%d}`, open)
-		if _, err := v.entry(ctx, &volumeRequest{op: "PATCH path", path: p, body: strings.NewReader(body), length: int64(len(body))}); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
 // PutTree creates a directory and its parents, and extracts a tar stream into it.
 func (v *Volume) PutTree(ctx context.Context, remote string, tar io.Reader) error {
 	resp, err := v.do(ctx, &volumeRequest{op: "PUT tree", path: remote, body: io.NopCloser(tar), length: -1})
@@ -193,7 +158,7 @@ func (v *Volume) PutTree(ctx context.Context, remote string, tar io.Reader) erro
 
 // Tree returns a directory's contents as a tar stream, which the caller must close.
 func (v *Volume) Tree(ctx context.Context, remote string) (io.ReadCloser, error) {
-	resp, err := v.do(ctx, &volumeRequest{op: "GET tree", path: remote})
+	resp, err := v.do(ctx, &volumeRequest{op: "GET tree", path: remote, query: url.Values{"links": {"true"}}})
 	if err != nil {
 		return nil, err
 	}

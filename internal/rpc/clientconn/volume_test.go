@@ -3,11 +3,11 @@ package clientconn
 import (
 	"fmt"
 	"io"
-	"io/fs"
 	"net/http"
 	"net/http/httptest"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/google/go-cmp/cmp"
 )
@@ -31,18 +31,13 @@ func TestVolumePermissions(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := v.MakeDir(t.Context(), "/d"); err != nil {
-		t.Error(err)
-	}
 	if _, err := v.Upload(t.Context(), "/f", strings.NewReader("text"), 4); err != nil {
 		t.Error(err)
 	}
-	for _, mode := range []fs.FileMode{0o755, 0o700, 0o600} {
-		if err := v.Chmod(t.Context(), mode, []string{"/f"}); err != nil {
-			t.Error(err)
-		}
+	if err := v.Put(t.Context(), "/f", strings.NewReader("key"), 3, 0o600, time.Now()); err != nil {
+		t.Error(err)
 	}
-	want := []string{"POST 511", "PUT 438 text", `PATCH  {"mode":511}`, `PATCH  {"mode":511}`, `PATCH  {"mode":438}`}
+	want := []string{"PUT 438 text", "PUT 384 key"}
 	if diff := cmp.Diff(want, asked); diff != "" {
 		t.Error(diff)
 	}
