@@ -4,12 +4,14 @@ import (
 	"context"
 	"fmt"
 	"net"
+	"net/url"
 	"time"
 
 	"golang.org/x/sync/errgroup"
 
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/daemon/handover"
+	"github.com/cloister-dev/cloister/internal/daemon/localca"
 	"github.com/cloister-dev/cloister/internal/lib/telemetry"
 	"github.com/cloister-dev/cloister/internal/proxy"
 	"github.com/cloister-dev/cloister/internal/proxy/routetable"
@@ -33,7 +35,11 @@ func (d *daemon) buildProxy(context.Context) error {
 	p, local := &proxyRole{}, &d.handover.Local
 	cfg := proxy.Config{
 		Domain: d.cfg.Domain, PublicHosts: publicHosts(d.cfg), Logger: d.log, Registerer: d.metrics,
-		HTTP1: d.cfg.ProxyHTTP1, Ready: d.isReady, TrustedProxies: d.cfg.TrustedRanges(), IsolatePaths: d.cfg.IsolatesPaths(),
+		HTTP1: d.cfg.ProxyHTTP1, Ready: d.isReady, TrustedProxies: d.cfg.TrustedRanges(), IsolatePaths: d.cfg.IsolatePaths != "never",
+	}
+	// Behind a reverse proxy, a remote browser's request can name the loopback address too.
+	if u, err := url.Parse(d.cfg.PublicProxyURL); err == nil && reachableViaLocalhost(u.Hostname()) && d.cfg.IsolatePaths == "auto" && d.cfg.Domain == "" {
+		cfg.LoopbackDomain = localca.Domain
 	}
 	if d.cfg.OTLPEndpoint != "" {
 		cfg.Trace = func(ctx context.Context, method string, field func(string) string) (context.Context, func(int)) {

@@ -2,9 +2,13 @@ package proxy
 
 import (
 	"bytes"
+	"fmt"
+	"net"
 	"net/http"
 	"slices"
+	"strings"
 
+	"github.com/cloister-dev/cloister/internal/lib/socket"
 	"github.com/cloister-dev/cloister/internal/proxy/h1"
 )
 
@@ -33,6 +37,25 @@ const opaqueOrigin = "sandbox allow-scripts allow-forms allow-popups allow-modal
 
 // sharesOrigin reports whether a browser can navigate to the target, and would then give it the origin of other sandboxes.
 func (t *target) sharesOrigin() bool { return t.form == formPath || t.form == formSignature }
+
+// toOwnOrigin sends a browser on the loopback address from the path form to the port's host name, where the page has cookies and storage.
+// Browsers resolve all names below localhost themselves.
+func toOwnOrigin(t target, h head, domain string) *failure {
+	if domain == "" || t.form != formPath || h.fields.Get("Sec-Fetch-Mode") != "navigate" {
+		return nil
+	}
+	if name := hostname(h.host); !socket.IsLoopback(name) && !strings.HasSuffix("."+name, ".localhost") {
+		return nil
+	}
+	if _, port, err := net.SplitHostPort(h.host); err == nil {
+		domain += ":" + port
+	}
+	location := fmt.Sprintf("//%d-%s.%s%s", t.port, t.id, domain, t.path)
+	if h.query != "" {
+		location += "?" + h.query
+	}
+	return &failure{status: http.StatusTemporaryRedirect, id: t.id, port: t.port, location: location, message: "See " + location}
+}
 
 // filterFields marks the forbidden fields of a response so that the fast path does not forward them.
 func (t *target) filterFields(fields []h1.Field) {

@@ -132,6 +132,24 @@ func FuzzSetsSession(f *testing.F) {
 	})
 }
 
+func TestBrowserOnLoopbackGetsItsOwnOrigin(t *testing.T) {
+	r := newRig(t, func(cfg *Config) { cfg.IsolatePaths, cfg.LoopbackDomain = true, "cloister.localhost" })
+	r.listen(t, testID, 8000, http.NotFoundHandler())
+	own := "//8000-" + string(testID) + ".cloister.localhost"
+	for _, tt := range []struct{ host, path, mode, want string }{
+		{"127.0.0.1:3002", "/a%2Fb?q=1", "navigate", own + ":3002/a%2Fb?q=1"},
+		{"[::1]:3002", "", "navigate", own + ":3002/"},
+		{"cloister.localhost", "//elsewhere", "navigate", own + "//elsewhere"},
+		{"127.0.0.1:3002", "/", "cors", ""},
+		{"192.0.2.7:3002", "/", "navigate", ""},
+	} {
+		res, _ := do(t, client(t), r.request(t, http.MethodGet, "/sandbox/"+string(testID)+"/8000"+tt.path, nil, "Host", tt.host, "Sec-Fetch-Mode", tt.mode))
+		if got := res.Header.Get("Location"); got != tt.want || got == "" && res.Header.Get("Content-Security-Policy") != opaqueOrigin {
+			t.Errorf("%+v: %v", tt, res.Header)
+		}
+	}
+}
+
 // TestSharedOriginIsIsolated checks that a guest cannot remove the policy, and that its own policy still applies.
 func TestSharedOriginIsIsolated(t *testing.T) {
 	const field, own = "Content-Security-Policy", "sandbox allow-same-origin"

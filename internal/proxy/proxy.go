@@ -87,6 +87,8 @@ type Config struct {
 	PublicHosts []string
 	// IsolatePaths gives an opaque origin to each page whose URL does not name its sandbox in the host name.
 	IsolatePaths bool
+	// LoopbackDomain, if set, has the host names to which a browser on the loopback address is sent from such a URL.
+	LoopbackDomain string
 	// TrustedProxies may report the client's address in X-Forwarded-For.
 	TrustedProxies socket.TrustedProxies
 	// Logger may be nil to disable logging.
@@ -157,7 +159,7 @@ func New(cfg Config) (*Proxy, error) {
 	return &Proxy{
 		resolver: &resolver{
 			rules: newRules(cfg.Domain, cfg.PublicHosts), router: cfg.Router, signatures: cfg.Signatures, waits: f.waits, holders: f.holders,
-			ready: cfg.Ready, isolatePaths: cfg.IsolatePaths,
+			ready: cfg.Ready, isolatePaths: cfg.IsolatePaths, loopbackDomain: cfg.LoopbackDomain,
 		},
 		forwarder:      f,
 		metrics:        m,

@@ -43,8 +43,9 @@ type resolver struct {
 	waits      *waits
 	holders    *holders
 	ready      func() bool
-	// isolatePaths is Config.IsolatePaths.
-	isolatePaths bool
+	// isolatePaths and loopbackDomain are as in Config.
+	isolatePaths   bool
+	loopbackDomain string
 }
 
 // resolve routes a request from net/http.
@@ -77,6 +78,9 @@ func (rs *resolver) resolveHead(ctx context.Context, h head) (destination, *fail
 		return destination{}, blockedRoute(t)
 	}
 	if fail := rejectServiceWorker(t, h.fields); fail != nil {
+		return destination{}, fail
+	}
+	if fail := toOwnOrigin(t, h, rs.loopbackDomain); fail != nil {
 		return destination{}, fail
 	}
 	if t.form == formPath && t.path == "/" && t.prefix == h.path && navigates(h.fields) {

@@ -45,7 +45,7 @@ type Config struct {
 	PublicProxyURL string `name:"public-proxy-url" help:"URL at which clients reach the proxy; default: derived from proxy-addr"`
 	TLSCert        string `name:"tls-cert" common:"yes" help:"PEM file with the certificate chain for the API and proxy; reloaded when it changes"`
 	TLSKey         string `name:"tls-key" common:"yes" help:"PEM file with the certificate's private key"`
-	IsolatePaths   string `name:"isolate-paths" help:"give each page below /sandbox/ID/PORT/ its own browser origin, without cookies or storage: always, never, or auto (only if domain is set)"`
+	IsolatePaths   string `name:"isolate-paths" help:"give each page below /sandbox/ID/PORT/ its own browser origin, without cookies or storage: always, never, or auto, which sends a browser on the loopback address to PORT-ID.cloister.localhost instead"`
 	ProxyHTTP1     string `name:"proxy-http1" help:"HTTP/1.1 implementation for sandbox traffic: fast, or standard (Go's net/http, slower)"`
 	InsecureListen bool   `name:"insecure-listen" help:"allow plain HTTP on non-loopback addresses, for use behind a reverse proxy that terminates TLS"`
 
@@ -339,12 +339,6 @@ func (c *Config) DeniedRanges() []netip.Prefix {
 		}
 	}
 	return out
-}
-
-// IsolatesPaths reports whether pages in the path form get an opaque origin. That breaks many applications, so by default it applies only
-// where they can use a host name instead.
-func (c *Config) IsolatesPaths() bool {
-	return c.IsolatePaths == "always" || c.IsolatePaths == "auto" && c.Domain != ""
 }
 
 // Range returns NetworkRange as a prefix; Load has checked it.
