@@ -99,9 +99,10 @@ func (s *Server) postAck(w http.ResponseWriter, r *http.Request) {
 		return
 	case offset == fromNow:
 		if s := c.subscriber(); s != nil && r.Header.Get(resume.BrokenHeader) != "" {
-			s.update(func() { s.broken = s.next <= s.hub.log.end })
+			passed, _ := strconv.ParseInt(r.Header.Get(resume.BrokenHeader), 10, 64) // a proxy of 0.6 sends no number
+			s.cutOff(passed)
 		}
-		c.release()
+		c.giveUp()
 	case c.subscriber() != nil:
 		c.subscriber().acknowledge(offset)
 	}

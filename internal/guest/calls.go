@@ -57,6 +57,14 @@ func (c *call) release() {
 	}
 }
 
+// giveUp is release for a call that was ended on purpose.
+func (c *call) giveUp() {
+	c.release()
+	if s := c.subscriber(); s != nil {
+		s.giveUp()
+	}
+}
+
 func (t *calls) find(id string) *call {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -159,7 +167,7 @@ func (t *calls) reset() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for _, c := range t.queue {
-		c.release()
+		c.giveUp()
 	}
 	t.byID, t.queue, t.horizon = map[string]*call{}, nil, time.Now()
 }

@@ -57,6 +57,7 @@ func (s *processService) streamAttempt(ctx context.Context, a *attempt, out even
 	err = out.follow(ctx, sub, offset)
 	if errors.Is(ctx.Err(), context.DeadlineExceeded) {
 		sub.release()
+		sub.giveUp()
 		return endOfStream(ctx)
 	}
 	return err

@@ -32,6 +32,7 @@ type hub struct {
 	expired bool                  // no output is retained for later readers
 	end     *process.ProcessEvent // nil until the output is complete
 	subs    []*subscriber
+	gaps    map[*subscriber]gap
 	changed chan struct{} // closed by the next change; nil if nobody waits
 }
 
@@ -127,6 +128,7 @@ func (h *hub) reset() {
 	for _, s := range h.subs {
 		s.next, s.acked = h.log.end, h.log.end
 	}
+	clear(h.gaps)
 	h.log.dropBefore(h.log.end)
 	h.notify()
 }

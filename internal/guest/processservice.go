@@ -62,6 +62,11 @@ func (s *processService) Connect(ctx context.Context, req *process.ConnectReques
 		if p == nil {
 			return nil, noProcess(req.GetProcess())
 		}
+		if offset == fromNow {
+			if offset, err = p.hub.takeGap(); err != nil {
+				return nil, err
+			}
+		}
 		return p.hub.subscribe(offset, attemptOf(ctx) != nil), nil
 	})
 }

@@ -90,14 +90,15 @@ func (s *subscriber) attach(offset int64) (*reader, error) {
 	case s.err != nil:
 		return nil, connect.NewError(connect.CodeAborted, fmt.Errorf("process %d: %w", h.pid, s.err))
 	case offset < h.log.start:
-		return nil, connect.NewError(connect.CodeDataLoss, fmt.Errorf(
-			"%d bytes of the output of process %d were dropped while this client was disconnected: connect to the process again", h.log.start-offset, h.pid))
+		delete(h.gaps, s)
+		return nil, h.dropped(offset)
 	case offset > h.log.end+1 || offset > h.log.end && h.end == nil:
 		return nil, connect.NewError(connect.CodeOutOfRange, fmt.Errorf("process %d has written only %d bytes", h.pid, h.log.end))
 	}
 	if !slices.Contains(h.subs, s) {
 		h.subs = append(h.subs, s)
 	}
+	delete(h.gaps, s)
 	s.next, s.acked, s.left, s.reader = offset, offset, time.Time{}, &reader{sub: s, offset: offset}
 	h.notify()
 	return s.reader, nil
@@ -147,6 +148,9 @@ func (r *reader) close() {
 	s.update(func() {
 		if s.reader == r {
 			s.reader, s.left = nil, time.Now()
+			if s.resumable && s.err == nil && s.next <= s.hub.log.end {
+				s.noteGap(gap{offset: s.acked})
+			}
 		}
 		if !s.resumable {
 			s.err = errDetached

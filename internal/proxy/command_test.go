@@ -246,6 +246,62 @@ func TestCommandWaitsForARestartingNode(t *testing.T) {
 	}
 }
 
+// connectTo returns the standard output that a new client gets, with "failed" for an error.
+func connectTo(t *testing.T, c processconnect.ProcessClient, s startedCommand) string {
+	t.Helper()
+	again, err := c.Connect(t.Context(), &process.ConnectRequest{Process: s.selector})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer func() { _ = again.Close() }()
+	var out strings.Builder
+	for again.Receive() {
+		out.Write(again.Msg().GetEvent().GetData().GetStdout())
+	}
+	if again.Err() != nil {
+		out.WriteString("failed")
+	}
+	return out.String()
+}
+
+func TestConnectContinuesABrokenStream(t *testing.T) {
+	for name, tc := range map[string]struct {
+		restart       bool
+		between, want string
+	}{
+		"restart":            {true, "echo two", "two\n"},
+		"restart, much lost": {true, "head -c 9000000 /dev/zero", "failed"},
+		"disconnect":         {false, "echo two", ""},
+	} {
+		t.Run(name, func(t *testing.T) {
+			r, next := newRig(t, nil), newRig(t, nil)
+			a, ln := r.serveAgent(t), listen(t)
+			server := &httptest.Server{Listener: ln, Config: &http.Server{Handler: a, ReadHeaderTimeout: time.Minute}}
+			server.Start()
+			defer server.Close()
+			next.point(testID, GuestAgentPort, ln.Addr().String())
+			c := next.processes(t, "SDK")
+			s := startCommand(t, r.processes(t, "SDK"), "echo one; read a; "+tc.between+"; touch done")
+			if !s.Receive() {
+				t.Fatal(s.Err())
+			}
+			if !tc.restart {
+				_ = s.Close()
+			} else if err := r.stop(); err != nil {
+				t.Fatal(err)
+			}
+			s.send(t, c, "\n")
+			startCommand(t, c, "timeout 60 sh -c 'until [ -e done ]; do sleep 0.02; done'").rest()
+			if got := connectTo(t, c, s); got != tc.want {
+				t.Errorf("the first client gets %.40q, want %q", got, tc.want)
+			}
+			if got := connectTo(t, c, s); got != "" {
+				t.Errorf("the next client gets %.40q", got)
+			}
+		})
+	}
+}
+
 func TestDisconnectedCommandIsNotBlocked(t *testing.T) {
 	r := newRig(t, nil)
 	r.serveAgent(t)

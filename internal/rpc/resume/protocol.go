@@ -29,7 +29,8 @@ const (
 	AgeHeader = "Cloister-Call-Age"
 	// OffsetHeader is a number of output bytes. In a request they have been received, and in a response they precede the stream.
 	OffsetHeader = "Cloister-Offset"
-	// BrokenHeader marks a call that is given up because its proxy stops, and not by its client.
+	// BrokenHeader marks a call that is given up because its proxy stops, and not by its client. It is the number of output bytes
+	// that the client has received.
 	BrokenHeader = "Cloister-Broken"
 	// DroppedHeader is the number of requested bytes that the agent no longer has.
 	DroppedHeader = "Cloister-Dropped"

@@ -55,6 +55,9 @@ func newStream(ctx context.Context, c *call, body io.ReadCloser) *stream {
 
 // Read blocks while the stream is interrupted.
 func (s *stream) Read(p []byte) (n int, err error) {
+	if len(s.ready) == 0 { // the caller has passed on all that it has read
+		s.call.passed.Store(s.offset.Load())
+	}
 	for n < len(p) {
 		switch {
 		case len(s.ready) > 0:

@@ -10,6 +10,7 @@ import (
 	"net/http"
 	"strconv"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/cloister-dev/cloister/internal/lib/retry"
@@ -82,6 +83,8 @@ type call struct {
 	*Transport
 	request *http.Request
 	began   time.Time
+	// passed is the offset up to which the caller has passed the output on.
+	passed atomic.Int64
 }
 
 func fromAgent(res *http.Response) bool { return res.Header.Get(CallHeader) != "" }
@@ -168,7 +171,7 @@ func (c *call) ack(ctx context.Context, offset int64) error {
 	defer cancel()
 	r := withOffset(c.followUp(ctx, AckPath, nil), offset)
 	if offset < 0 && c.Stopping != nil && c.Stopping() {
-		r.Header.Set(BrokenHeader, "true")
+		r.Header.Set(BrokenHeader, strconv.FormatInt(c.passed.Load(), 10))
 	}
 	res, err := c.send(r)
 	if err != nil {
