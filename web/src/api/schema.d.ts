@@ -3591,7 +3591,7 @@ export interface components {
             /** @description Name or ID of a stopped VM whose disk is copied. */
             vm?: string;
         };
-        /** @description A request to create an API key. Without a role and without grants, the role is admin. */
+        /** @description A request to create an API key. Without a role and without grants, the role is sandboxes. */
         CreateKey: {
             /** @description Grants in addition to the role, such as create:sandboxes. Without a role, the key has only these. */
             may?: string[];
