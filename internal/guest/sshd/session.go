@@ -121,6 +121,14 @@ func (s *session) serveSFTP() int {
 // OpenSSH closes the channel at EOF, and the SSH library confirms that at once.
 func (s *session) finish() {
 	code := s.wait()
+	if code < 0 { // some clients ignore the signal, so they also get the code that a shell reports
+		_, _ = s.channel.SendRequest("exit-signal", false, ssh.Marshal(struct {
+			Name              string
+			CoreDumped        bool
+			Message, Language string
+		}{Name: strings.TrimPrefix(unix.SignalName(unix.Signal(-code)), "SIG")}))
+		code = 128 - code
+	}
 	_, _ = s.channel.SendRequest("exit-status", false, ssh.Marshal(struct{ Code uint32 }{uint32(code)})) //nolint:gosec // 0 to 255
 	_ = s.channel.CloseWrite()
 	_ = s.channel.Close()

@@ -85,13 +85,13 @@ func (s *session) startWithPipes(cmd *exec.Cmd) (wait func() int, err error) {
 	}, nil
 }
 
-// awaitExit returns a command's exit code. As in a shell, it is 128 plus the number of a fatal signal.
+// awaitExit returns a command's exit code, or the negative number of the signal that killed it.
 func awaitExit(cmd *exec.Cmd) int {
 	if _ = cmd.Wait(); cmd.ProcessState == nil {
 		return cannotExecute
 	}
 	if status, ok := cmd.ProcessState.Sys().(syscall.WaitStatus); ok && status.Signaled() {
-		return 128 + int(status.Signal())
+		return -int(status.Signal())
 	}
 	return cmd.ProcessState.ExitCode()
 }

@@ -110,8 +110,8 @@ func TestSignal(t *testing.T) {
 	must(t, err)
 	must(t, s.Start("exec sleep 600"))
 	must(t, s.Signal(ssh.SIGKILL))
-	if got := exitCode(t, s.Wait()); got != 137 {
-		t.Errorf("exit code %d; want 137", got)
+	if exit, ok := errors.AsType[*ssh.ExitError](s.Wait()); !ok || exit.ExitStatus() != 137 || exit.Signal() != "KILL" {
+		t.Errorf("got %v; want the code 137 and the signal KILL", exit)
 	}
 }
 
