@@ -90,19 +90,19 @@ func TestUploadForms(t *testing.T) {
 		`form-data; name="file"; filename="rel/a.txt"`, "A",
 		`form-data; name="other"; filename="ignored"`, "ignored",
 		`form-data; name="file"; filename="`+outside+`/sub/b.txt"`, "B",
-		`form-data; name="file"; filename="q%22uote %C3 ü.txt"`, strings.Repeat("C\r\n--", 100_000))
+		`form-data; name="file"; filename="q%0auote %C3 ü.txt"`, strings.Repeat("C\r\n--", 100_000))
 	status, text, _ := a.do(t, http.MethodPost, "/files", body, "Content-Type", kind)
 	var got []written
 	must(t, json.Unmarshal([]byte(text), &got))
 	want := []written{
 		{Path: a.home + "/rel/a.txt", Name: "a.txt", Type: "file"},
 		{Path: outside + "/sub/b.txt", Name: "b.txt", Type: "file"},
-		{Path: a.home + `/q"uote %C3 ü.txt`, Name: `q"uote %C3 ü.txt`, Type: "file"},
+		{Path: a.home + `/q%0auote %C3 ü.txt`, Name: `q%0auote %C3 ü.txt`, Type: "file"},
 	}
 	if diff := cmp.Diff(want, got); status != http.StatusOK || diff != "" {
 		t.Fatalf("status %d (-want +got):\n%s", status, diff)
 	}
-	if a.content(t, "rel/a.txt") != "A" || a.content(t, `q"uote %C3 ü.txt`) != strings.Repeat("C\r\n--", 100_000) {
+	if a.content(t, "rel/a.txt") != "A" || a.content(t, `q%0auote %C3 ü.txt`) != strings.Repeat("C\r\n--", 100_000) {
 		t.Error("wrong content")
 	}
 	body, kind = form(t, `form-data; name="file"; filename="elsewhere"`, "X")

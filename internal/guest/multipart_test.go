@@ -5,6 +5,7 @@ import (
 	"io"
 	"mime"
 	"mime/multipart"
+	"net/http"
 	"strings"
 	"testing"
 	"testing/iotest"
@@ -147,9 +148,16 @@ func FuzzFormBytes(f *testing.F) {
 	})
 }
 
-func TestFileNameHasOnlyUpperCaseEscapes(t *testing.T) {
-	if _, name := disposition(`form-data; name="file"; filename="a%0a%0d%0A"`); name != "a%0a%0d\n" {
-		t.Errorf("got %q", name)
+func TestAmbiguousFileNameIsRejected(t *testing.T) {
+	a := newAgent(t)
+	for _, name := range []string{"a%22b", "a%0Ab", "a%0Db", "a%09b"} {
+		body, kind := form(t, `form-data; name="file"; filename="`+name+`"`, "x")
+		status, text, _ := a.do(t, http.MethodPost, "/files", body, "Content-Type", kind)
+		wantError(t, status, text, http.StatusBadRequest, "write this file alone")
+		body, kind = form(t, `form-data; name="file"; filename="`+name+`"`, "x")
+		if status, text, _ = a.do(t, http.MethodPost, "/files?path=single", body, "Content-Type", kind); status != http.StatusOK {
+			t.Errorf("with a path: %d %s", status, text)
+		}
 	}
 }
 

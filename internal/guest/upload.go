@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -183,6 +184,10 @@ func (u *upload) parts(form *formReader) error {
 		}
 		if u.path != "" {
 			path = u.path
+		} else if slices.ContainsFunc([]string{"%22", "%0D", "%0A", "%09"}, func(escape string) bool { return strings.Contains(path, escape) }) {
+			// Clients escape a quote, a line break and a tab so, but not the percent sign.
+			return httpErrorf(http.StatusBadRequest,
+				"the name '%s' is ambiguous in a list of files, where %%22, %%0D, %%0A and %%09 can also stand for a quote, a line break or a tab: write this file alone", path)
 		}
 		if path == "" {
 			return httpErrorf(http.StatusBadRequest, "a file has no path: give it as the path parameter or as the part's filename")
@@ -197,15 +202,13 @@ func (u *upload) parts(form *formReader) error {
 	return nil
 }
 
-// disposition returns the name of a form part and its full filename, including directories. Browsers and similar clients escape only three
-// characters, in upper case. They do not escape the percent sign.
+// disposition returns the name of a form part and its full filename, including directories.
 func disposition(header string) (name, filename string) {
 	kind, params, err := mime.ParseMediaType(header)
 	if err != nil || kind != "form-data" {
 		return "", ""
 	}
-	unescape := strings.NewReplacer("%22", `"`, "%0D", "\r", "%0A", "\n")
-	return params["name"], unescape.Replace(params["filename"])
+	return params["name"], params["filename"]
 }
 
 // file writes one file with the output of content. size is -1 if unknown.
