@@ -45,6 +45,8 @@ type MachineView struct {
 	Groups []string
 	// Links is the number of sandbox network links. Spare is the number that the node creates in advance.
 	Links, Spare int
+	// DeadConnections are the tracked connections of guests that no longer exist.
+	DeadConnections []string
 	// Checkpoints maps the name of each checkpoint to its age.
 	Checkpoints map[string]time.Duration
 	// Seeds has the newest replica of each sandbox. A node may retain it while the sandbox is alive.
@@ -206,6 +208,9 @@ func (c *check) machine(m *MachineView) {
 	}
 	if m.Links > running+m.Spare {
 		c.fail("orphan", "", m.Name, "%d network links for %d sandboxes and %d spare ones", m.Links, running, m.Spare)
+	}
+	if len(m.DeadConnections) > 0 {
+		c.fail("orphan", "", m.Name, "%d connections of dead guests are tracked, such as %s", len(m.DeadConnections), m.DeadConnections[0])
 	}
 	c.checkpoints(m, named)
 	c.found = append(c.found, Overcommit(m)...)

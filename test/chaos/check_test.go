@@ -110,6 +110,7 @@ func TestCheck(t *testing.T) {
 		{"a stray process", func(_ *Promises, v *View) { v.Machines[1].Sentries = map[string][]int{"r": {2}} }, []string{"orphan"}},
 		{"a stray cgroup", func(_ *Promises, v *View) { v.Machines[0].Groups = []string{"r", "p"} }, []string{"orphan"}},
 		{"stray links", func(_ *Promises, v *View) { v.Machines[0].Links = 3 }, []string{"orphan"}},
+		{"a tracked connection", func(_ *Promises, v *View) { v.Machines[0].DeadConnections = []string{"tcp"} }, []string{"orphan"}},
 		{"a stray checkpoint", func(_ *Promises, v *View) { v.Machines[1].Checkpoints["x"] = time.Hour }, []string{"orphan"}},
 		{"stray checkpoint older than the server", func(_ *Promises, v *View) { v.Machines[1].Checkpoints["x"], v.Up = time.Hour, time.Second }, nil},
 		{"the seed of a running sandbox", func(_ *Promises, v *View) {

@@ -125,7 +125,10 @@ func (j *job) findLeaks(idle usage) error {
 		if usageOf(m).exceeds(idle) {
 			errs = append(errs, fmt.Errorf("%s is not back at its idle usage", m.Name))
 		}
-		errs = append(errs, checkImages(m))
+		dead, err := harness.DeadConnections(m.Namespace(), m.Range())
+		if errs = append(errs, err, checkImages(m)); len(dead) > 0 {
+			errs = append(errs, fmt.Errorf("%s tracks %d connections of dead guests, such as %s", m.Name, len(dead), dead[0]))
+		}
 		saved := checkpoints(m)
 		maps.DeleteFunc(saved, func(name string, _ time.Duration) bool { return strings.HasPrefix(name, partialPrefix) }) // they expire
 		node, _ := j.cluster.Node(j.t.Context(), m)                                                                       // after an error, no guest counts as warm

@@ -331,6 +331,9 @@ func (r *Run) look(ctx context.Context) (*View, error) {
 		if mv.Records, err = readJournal(ctx, m, r.scratch); err != nil {
 			return nil, err
 		}
+		if mv.DeadConnections, err = harness.DeadConnections(m.Namespace(), m.Range()); err != nil {
+			return nil, err
+		}
 		v.Machines = append(v.Machines, mv)
 	}
 	for s, err := range r.user.api.AllSandboxes(ctx, client.ListSandboxesOptions{Limit: 1000}) {

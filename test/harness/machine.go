@@ -6,7 +6,6 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
-	"fmt"
 	"io"
 	"maps"
 	"net"
@@ -63,7 +62,7 @@ func (m *Machine) DataDir() string { return filepath.Join(m.Dir, "data") }
 func (m *Machine) settings() []string {
 	return append([]string{
 		"--data-dir", m.DataDir(), "--cache-dir", cacheDir(m.lab.tb), "--node-name", m.Name,
-		"--network-range", fmt.Sprintf("10.%d.0.0/20", 140+int(m.Addr.As4()[3])), "--log-level", "debug",
+		"--network-range", m.Range().String(), "--log-level", "debug",
 		"--proxy-drain-delay", "0s",
 	}, smallPool(m.lab.tb)...)
 }

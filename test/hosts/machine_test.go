@@ -3,6 +3,7 @@ package hosts_test
 import (
 	"errors"
 	"io/fs"
+	"net/netip"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -37,6 +38,10 @@ func daemonResources(t *testing.T, d *harness.Daemon, node string) []string {
 	defer tick.Stop()
 	for {
 		found = slices.DeleteFunc(hostResources(t), func(s string) bool { return !strings.Contains(s, node) })
+		tracked, err := harness.DeadConnections("/proc/self/ns/net", netip.MustParsePrefix(d.Flags[slices.Index(d.Flags, "--network-range")+1]))
+		if found = append(found, tracked...); err != nil {
+			t.Fatal(err)
+		}
 		for _, pid := range sentries(t, d.DataDir(), "") {
 			text, err := os.ReadFile(filepath.Join("/proc", strconv.Itoa(pid), "cmdline"))
 			if err == nil {

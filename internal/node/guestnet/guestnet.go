@@ -94,12 +94,13 @@ type slot struct {
 
 // Manager creates, assigns and deletes the networks of a node's sandboxes.
 type Manager struct {
-	cfg  Config
-	plan plan
-	log  *slog.Logger
-	host netns.NsHandle
-	wire *wire
-	fw   *firewall
+	cfg   Config
+	plan  plan
+	log   *slog.Logger
+	host  netns.NsHandle
+	wire  *wire
+	fw    *firewall
+	drops dropReader
 	// builders limits how many threads create networks concurrently. The kernel serializes much of that work.
 	builders chan struct{}
 	// wake triggers a check of the pool in Run.
@@ -191,6 +192,9 @@ func (m *Manager) Close() {
 		closeNamespace(&open[i])
 	}
 	m.fw.close()
+	m.drops.mu.Lock()
+	m.drops.disconnect()
+	m.drops.mu.Unlock()
 	m.wire.nl.Close()
 	_ = m.host.Close() // nothing was written
 }

@@ -82,6 +82,7 @@ func (r ruleSet) sets() map[*nftables.Set][]nftables.SetElement {
 		{Table: t, Name: setDenied, KeyType: addr, Interval: true}: spanElements(r.deniedSpans()),
 		{Table: t, Name: setRange, KeyType: addr, Interval: true}:  intervalElements([]netip.Prefix{r.plan.prefix}),
 	}
+	out[&nftables.Set{Table: t, Name: setDrops, KeyType: addr, Dynamic: true, Size: maxRecorded, HasTimeout: true, Timeout: useRetention}] = nil
 	r.addServiceSets(out)
 	if r.connections > 0 {
 		out[&nftables.Set{Table: t, Name: setTracked, KeyType: ifname, Dynamic: true, Size: 1 << 16}] = nil
@@ -112,7 +113,7 @@ func (r ruleSet) sets() map[*nftables.Set][]nftables.SetElement {
 func (r ruleSet) chains() []chain {
 	established := ctState(expr.CtStateBitESTABLISHED | expr.CtStateBitRELATED)
 	services := r.serviceRules()
-	overlay, first := r.overlayRules(), slices.Concat(r.markChains(), r.egressChains(), services.chains, r.inward())
+	overlay, first := r.overlayRules(), slices.Concat([]chain{fullChain()}, r.markChains(), r.egressChains(), services.chains, r.inward())
 	if r.overlay.Range.IsValid() {
 		first = slices.Concat(first, []chain{r.toTunnel(), r.useChain()}, r.aliasChains())
 	}
@@ -172,14 +173,14 @@ func (r ruleSet) local(established []expr.Any) [][]expr.Any {
 // full drops new connections from guests that are at their limit.
 func (r ruleSet) full(when ...[]expr.Any) [][]expr.Any {
 	var out [][]expr.Any
-	fresh := append(when, ctState(expr.CtStateBitNEW))
+	fresh, drop := append(when, ctState(expr.CtStateBitNEW)), []expr.Any{&expr.Verdict{Kind: expr.VerdictGoto, Chain: chainFull}}
 	if r.connections > 0 {
 		link := &expr.Meta{Key: expr.MetaKeyIIFNAME, Register: 1}
 		own := counted(1, setTracked, uint32(r.connections)) //nolint:gosec // checked by New
-		out = append(out, rule(append(slices.Clone(fresh), []expr.Any{link, own}, verdict(expr.VerdictDrop))...))
+		out = append(out, rule(append(slices.Clone(fresh), []expr.Any{link, own}, drop)...))
 	}
 	if r.all.count > 0 {
-		out = append(out, rule(append(slices.Clone(fresh), r.all.full(), verdict(expr.VerdictDrop))...))
+		out = append(out, rule(append(slices.Clone(fresh), r.all.full(), drop)...))
 	}
 	return out
 }

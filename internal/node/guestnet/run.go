@@ -199,8 +199,8 @@ func (m *Manager) takeRange() error {
 				}
 			case table != m.plan.table() && p.Overlaps(m.plan.prefix):
 				return errdefs.Conflictf("guest address range %s overlaps %s of node %s on this host: choose another with --network-range; "+
-					"if that node no longer exists, delete its rules with `nft delete table inet %s`",
-					m.plan.prefix, p, strings.TrimPrefix(table, tablePrefix), table)
+					"if that node's data is lost, its guests may still run: kill them with `cloister down --purge` on its data directory, or reboot",
+					m.plan.prefix, p, strings.TrimPrefix(table, tablePrefix))
 			}
 		}
 	}
@@ -286,6 +286,7 @@ func (m *Manager) Purge(ctx context.Context) error {
 		own := *m.wire
 		own.plan.prefix = p
 		errs = append(errs, own.unguardRange())
+		m.untrack(p)
 	}
 	errs = append(errs, m.fw.remove())
 	if err := m.SyncDockerRules(ctx, false); err != nil { // iptables cannot list a table that nft has written

@@ -133,6 +133,24 @@ func (m *Manager) takeFlows(stale map[netip.Addr]struct{}, restricted []netip.Ad
 	return filter.found, nil
 }
 
+// untrack deletes the tracking entries of all guests in a range. A failure, as on a kernel without the module, must not prevent a purge.
+func (m *Manager) untrack(guests netip.Prefix) {
+	err := inNamespace(m.host, func() error {
+		_, err := netlink.ConntrackDeleteFilters(netlink.ConntrackTable, unix.AF_INET, rangeFilter(guests))
+		return err
+	})
+	if err != nil && !errors.Is(err, unix.ENOENT) { // an entry may expire meanwhile
+		m.log.Warn("tracked connections not deleted", slog.Any("err", err))
+	}
+}
+
+type rangeFilter netip.Prefix
+
+// MatchConntrackFlow implements netlink.CustomConntrackFilter.
+func (r rangeFilter) MatchConntrackFlow(entry *netlink.ConntrackFlow) bool {
+	return netip.Prefix(r).Contains(flowOf(&entry.Forward).guest.Addr()) || netip.Prefix(r).Contains(flowOf(&entry.Reverse).guest.Addr())
+}
+
 // gone reports for each address whether it is gone: no other node has a member with it.
 func (f *firewall) gone(addresses map[netip.Addr]struct{}) map[netip.Addr]bool {
 	f.mu.Lock()

@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"github.com/vishvananda/netlink"
+
+	"github.com/cloister-dev/cloister/internal/core/types"
 )
 
 // tracked counts the tracked connections of a guest.
@@ -52,5 +54,32 @@ func TestDeadGuestsLeaveNoTrackedConnections(t *testing.T) {
 			}
 			l.wantConnectionLimit(l.acquire(m, "next", true), web, 4)
 		})
+	}
+}
+
+func TestPurgeLeavesNoTrackedConnections(t *testing.T) {
+	l := newLab(t)
+	m := l.manager(func(c *Config) { c.MaxConnections = 4 })
+	a := l.acquire(m, "sandboxa", true)
+	l.wantConnectionLimit(a, l.serveIn(l.outside, outsideAddr+":0"), 4)
+	must(t, m.Purge(t.Context()))
+	if n := tracked(t, a.GuestAddr); n > 0 {
+		t.Errorf("%d connections are still tracked", n)
+	}
+}
+
+// TestDropsAreCounted has one guest reach its own limit, and another the limit of all guests.
+func TestDropsAreCounted(t *testing.T) {
+	l := newLab(t)
+	m := l.manager(func(c *Config) { c.MaxConnections, c.MaxAllConnections = 4, 6 })
+	web := l.serveIn(l.outside, outsideAddr+":0")
+	for _, guest := range []struct {
+		id    types.SandboxID
+		limit int
+	}{{"sandboxa", 4}, {"sandboxb", 2}} {
+		l.wantConnectionLimit(l.acquire(m, guest.id, true), web, guest.limit)
+		if drops, err := m.TakeDrops(); err != nil || len(drops) != 1 || drops[guest.id] == 0 {
+			t.Errorf("%v, %v; want only the drops of %s", drops, err, guest.id)
+		}
 	}
 }
