@@ -57,7 +57,7 @@ type SandboxRecord struct {
 
 // Disturbance is something other than a sandbox's own work that may have changed its result.
 type Disturbance struct {
-	// Kind is out_of_memory, disk_full, starved, throttled, denied, frozen, lost, expired or disconnected.
+	// Kind is out_of_memory, disk_full, starved, throttled, denied, frozen, lost, expired, disconnected, damaged or dropped.
 	Kind    string `json:"kind"`
 	Message string `json:"message"`
 }

@@ -41,6 +41,10 @@ type Usage struct {
 	// Denied counts the denials in the egress log. Destinations has their first distinct names or addresses.
 	Denied       int64    `json:"denied,omitempty"`
 	Destinations []string `json:"destinations,omitempty"`
+	// Dropped counts the attempts to connect that the node dropped at a limit on tracked connections.
+	Dropped int64 `json:"dropped,omitempty"`
+	// Damaged means that the sandbox has run on a damaged image or checkpoint.
+	Damaged bool `json:"damaged,omitempty"`
 }
 
 // Add adds a later Usage.
@@ -49,6 +53,7 @@ func (u *Usage) Add(more *Usage) {
 	u.PeakMemory, u.PeakDisk, u.PeakCharged = max(u.PeakMemory, more.PeakMemory), max(u.PeakDisk, more.PeakDisk), max(u.PeakCharged, more.PeakCharged)
 	u.OOMKills, u.Killed = u.OOMKills+more.OOMKills, withNames(u.Killed, more.Killed)
 	u.Denied, u.Destinations = u.Denied+more.Denied, withNames(u.Destinations, more.Destinations)
+	u.Dropped, u.Damaged = u.Dropped+more.Dropped, u.Damaged || more.Damaged
 }
 
 func withNames(names, more []string) []string {
@@ -79,7 +84,7 @@ func Parse(data []byte) (*Activity, error) {
 	a.CreateWait, a.CPU, a.Throttled, a.Waited = amount(a.CreateWait), amount(a.CPU), amount(a.Throttled), amount(a.Waited)
 	a.PeakMemory, a.PeakDisk, a.OOMKills, a.Denied = amount(a.PeakMemory), amount(a.PeakDisk), amount(a.OOMKills), amount(a.Denied)
 	a.PeakCharged, a.Killed, a.Destinations = amount(a.PeakCharged), withNames(nil, a.Killed), withNames(nil, a.Destinations)
-	if a.Commands != nil {
+	if a.Dropped = amount(a.Dropped); a.Commands != nil {
 		a.Commands.limit()
 	}
 	return &a, nil

@@ -156,6 +156,9 @@ func (cr *creator) create(ctx context.Context, o *createSpec) (*instance, string
 	if err := errors.Join(cr.checkNotEvacuating(), cr.checkNewFrom(ctx, o.pool.Digest), cr.guests.canMount(ctx, o.volumes), cr.address(o)); err != nil {
 		return nil, "", err
 	}
+	if err := cr.checkSource(ctx, o.pool.Checkpoint, claimCheckAge); err != nil {
+		return nil, "", err
+	}
 	usesWarm := cr.canUseWarm(o)
 	if usesWarm {
 		cr.pools.demand(o)

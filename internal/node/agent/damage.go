@@ -11,12 +11,19 @@ import (
 	"github.com/cloister-dev/cloister/internal/node/journal"
 )
 
-// repairInterval is the time between the steps for a damaged checkpoint.
-const repairInterval = 2 * time.Second
+const (
+	// repairInterval is the time between the steps for a damaged checkpoint.
+	repairInterval = 2 * time.Second
+	// startCheckAge is how long the guests that start from a snapshot or a template share one verification.
+	startCheckAge = time.Minute
+	// claimCheckAge replaces it for a create, which may find a warm sandbox that was verified at its start.
+	claimCheckAge = 7 * 24 * time.Hour
+)
 
 // scrubber finds damaged checkpoints.
 type scrubber interface {
 	Verify(ctx context.Context, id string) error
+	Check(ctx context.Context, id string, maxAge time.Duration) error
 	Scrub(ctx context.Context)
 	Suspect(id string)
 	AwaitDamage(ctx context.Context) (checkpoint.Damage, bool)
@@ -118,15 +125,39 @@ func (a *Agent) withdraw(id string) error {
 func (a *Agent) recordDamage(ctx context.Context, in *instance, id, text string) error {
 	r, at := in.record(), now()
 	r.Damaged = r.Damaged || r.Checkpoint == id
+	if r.State == types.StateRunning && r.RecoveryPoint.Checkpoint == id { // its guest may map those pages
+		in.markDamaged()
+	}
 	r.Append(journal.Line{Time: at, Level: "error", Message: text})
 	return a.put(ctx, in, r, journal.Change{Type: "checkpoint_damaged", Time: at, Message: text, Sandbox: r.Sandbox})
 }
 
-// checkDamage returns ErrConflict if a sandbox is paused in a checkpoint that is known to be damaged.
-func (rg *registry) checkDamage(r journal.Record) error {
+// checkDamage returns ErrConflict if a sandbox is paused in a damaged checkpoint. It reads the checkpoint, unless the guest is resident.
+//
+// Preconditions: the caller holds in.op.
+func (rg *registry) checkDamage(ctx context.Context, in *instance) error {
+	r := in.record()
 	if held, err := rg.saves.Hold(r.Checkpoint); err == nil { // stepRepair may not have recorded it yet
+		if !r.Damaged && !in.isResident() {
+			_ = rg.saves.Check(context.WithoutCancel(ctx), r.Checkpoint, 0) // the restore reports any other error
+		}
 		r.Damaged = r.Damaged || held.Damage() != nil
 		held.Release()
 	}
 	return r.CheckDamage()
+}
+
+// checkSource returns ErrDamaged if the snapshot or template checkpoint that a guest starts from is damaged. The ID may be empty.
+func (rg *registry) checkSource(ctx context.Context, id string, maxAge time.Duration) error {
+	if err := rg.saves.Check(ctx, id, maxAge); !isNotFound(err) {
+		return err
+	}
+	return nil // the start reports a missing checkpoint
+}
+
+// markDamaged records in the sandbox's activity that it may have read wrong data.
+func (in *instance) markDamaged() {
+	in.mu.Lock()
+	defer in.mu.Unlock()
+	in.meter.Pending.Damaged, in.meter.unsaved = true, true
 }

@@ -7,8 +7,10 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/cloister-dev/cloister/internal/core/types"
+	"github.com/cloister-dev/cloister/internal/engine/fake"
 	agentv1 "github.com/cloister-dev/cloister/internal/rpc/gen/agent/v1"
 )
 
@@ -50,5 +52,34 @@ func TestDamagedCheckpointIsNotStored(t *testing.T) {
 		if heads, _ := b.List(t.Context(), "checkpoints/"+id+"/head.json"); err == nil || !strings.Contains(err.Error(), "damaged") || len(heads) > 0 {
 			t.Errorf("format %d: got %v and %q; want an error that names the damage, and no checkpoint", format, err, heads)
 		}
+	}
+}
+
+func TestNothingStartsFromDamagedSnapshot(t *testing.T) {
+	const snapshot = "snapshot"
+	fork := func(n *node, _ types.SandboxID) error {
+		req := request()
+		req.CheckpointId = snapshot
+		_, err := n.Create(n.m.t.Context(), req)
+		return err
+	}
+	for name, start := range map[string]func(*node, types.SandboxID) error{
+		"create": fork, "rollback": func(n *node, id types.SandboxID) error { return n.rewind(id, snapshot) },
+	} {
+		bubble(t, func(m *testHost) {
+			m.cfg.WarmMin, m.cfg.WarmMax = 1, 1
+			n := m.boot()
+			id := n.create()
+			m.check(m.host.SetContents(id, fake.Contents{Files: "saved"}))
+			_, err := n.save(id, snapshot, kindMemory)
+			m.check(errors.Join(err, n.saves.Verify(m.t.Context(), snapshot), fork(n, id)))
+			advanceClock(time.Second) // a warm sandbox starts from it
+			path := filepath.Join(m.dir, "snapshots", snapshot, "state", "checkpoint.json")
+			raw, err := os.ReadFile(path)
+			m.check(errors.Join(err, os.WriteFile(path, []byte(strings.ReplaceAll(string(raw), "saved", "Saved")), 0o600), os.Chtimes(path, time.Now(), time.Now())))
+			if err := start(n, id); err == nil || !strings.Contains(err.Error(), "is damaged") || n.state(id) != "running" {
+				m.t.Errorf("%s: got %v, and the source is %s; want an error that names the damage", name, err, n.state(id))
+			}
+		})
 	}
 }

@@ -32,6 +32,8 @@ type network interface {
 type networkActivity interface {
 	// LastUse returns when guests last received traffic from their network, by their address.
 	LastUse() (map[netip.Addr]time.Time, error)
+	// TakeDrops returns the packets that the connection limits have dropped since the last call.
+	TakeDrops() (map[types.SandboxID]int64, error)
 	// AwaitWanted blocks until guests have tried to reach paused sandboxes, and returns those sandboxes. It returns nil when ctx is done.
 	AwaitWanted(ctx context.Context) []types.SandboxID
 }

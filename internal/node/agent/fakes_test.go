@@ -31,6 +31,7 @@ type fakeNet struct {
 	next     uint32
 	exists   map[types.SandboxID]netip.Addr
 	known    map[types.SandboxID]guestnet.Policy
+	drops    map[types.SandboxID]int64
 	failNext error
 }
 
@@ -130,6 +131,13 @@ func (f *fakeNet) Address(used map[string]struct{}) (netip.Addr, error) {
 }
 
 func (*fakeNet) LastUse() (map[netip.Addr]time.Time, error) { return map[netip.Addr]time.Time{}, nil }
+
+func (f *fakeNet) TakeDrops() (drops map[types.SandboxID]int64, _ error) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	drops, f.drops = f.drops, nil
+	return drops, nil
+}
 
 func (*fakeNet) AwaitWanted(ctx context.Context) []types.SandboxID {
 	<-ctx.Done()

@@ -67,10 +67,33 @@ func (a *Agent) relistIfRejected(ctx context.Context, k poolKey) {
 	})
 }
 
-// checkImage returns ErrConflict if a sandbox's image is damaged. A pause that no user asked for ends anyway, because the sandbox would have
-// continued without it.
+// pauseIfDamaged pauses a running sandbox whose guest has a damaged image file open. If a good copy has replaced the file, the server
+// resumes the sandbox on that.
+func (a *Agent) pauseIfDamaged(ctx context.Context, in *instance) {
+	if a.images.Damages(ctx) == 0 || !in.tryLock(opPause) {
+		return
+	}
+	r, cause := in.record(), types.CauseRestart
+	im, _ := a.images.Get(ctx, r.ImageDigest) // a missing image has no mark
+	if im.Damaged {
+		cause = types.CauseDamaged
+	}
+	affected := im.Damaged && !r.AcceptsDamage || !im.Damaged && in.launchedBefore(im.ReplacedAt)
+	started := affected && r.State == types.StateRunning && r.BuildID == "" && in.alive() && a.tasks.run(func(ctx context.Context) {
+		defer a.release(in)
+		in.markDamaged()
+		if err := a.saver.pause(ctx, in, types.CheckpointMemory, cause, "its image was found to be damaged"); err != nil {
+			a.log.WarnContext(ctx, "sandbox on a damaged image not paused, retrying", slog.String("sandbox_id", string(in.id)), slog.Any("err", err))
+		}
+	})
+	if !started {
+		a.release(in)
+	}
+}
+
+// checkImage returns ErrConflict if a sandbox's image is damaged. If its user has accepted that, a pause that no user asked for ends anyway.
 func (rg *registry) checkImage(ctx context.Context, r *journal.Record) error {
-	if r.Interrupted || r.Cause.Temporary() || !rg.isDamaged(ctx, r.ImageDigest) {
+	if r.AcceptsDamage && r.Interrupted || !rg.isDamaged(ctx, r.ImageDigest) {
 		return nil
 	}
 	return errdefs.Conflictf("the image of sandbox %s is damaged: build or pull the same image again; a paused sandbox can also accept corrupt files "+

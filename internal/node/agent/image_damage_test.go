@@ -58,8 +58,46 @@ func TestNothingStartsFromDamagedImage(t *testing.T) {
 			defer m.server.mu.Unlock()
 			return slices.Contains(m.server.registered.GetCheckpointIds(), "snapshot")
 		})
-		if _, err := n.resumeIt(paused, func(r *agentv1.ResumeRequest) { r.AllowDamaged = true }); err != nil || n.state(running) != "running" {
-			t.Errorf("a resume that accepts the damage returned %v, and the other sandbox is %s", err, n.state(running))
+		_, err = n.resumeIt(paused, func(r *agentv1.ResumeRequest) { r.AllowDamaged = true })
+		if advanceClock(time.Minute); err != nil || n.state(paused) != "running" {
+			t.Errorf("a resume that accepts the damage returned %v, and the sandbox is %s", err, n.state(paused))
+		}
+		if b := n.sandbox(running); b.State != types.StatePaused || b.Cause != types.CauseDamaged || b.Interrupted {
+			t.Errorf("the other sandbox is %s, with the cause %q; want it paused for the damage", b.State, b.Cause)
+		}
+		if !activityOf(running, m).Damaged || !activityOf(paused, m).Damaged {
+			t.Error("a sandbox has run on the damaged image without a mark")
+		}
+	})
+}
+
+func TestInterruptedSandboxDoesNotResumeOnDamagedImage(t *testing.T) {
+	bubbles(t, func(m, other *testHost) {
+		n, _, w := withBase(m, other)
+		id := n.create(func(r *agentv1.CreateRequest) { r.ImageDigest = w.image })
+		_, err := n.Pause(m.t.Context(), &agentv1.PauseRequest{Id: string(id), Cause: string(types.CauseMove)})
+		m.check(err)
+		n.damageImage(w.image)
+		if _, err := n.resumeIt(id, func(r *agentv1.ResumeRequest) { r.Interrupted = true }); err == nil || !strings.Contains(err.Error(), "is damaged") {
+			m.t.Errorf("got %v, want an error that names the damage", err)
+		}
+	})
+}
+
+func TestSandboxLeavesReplacedImage(t *testing.T) {
+	bubbles(t, func(m, other *testHost) {
+		n, to, w := withBase(m, other)
+		fromPeer := func(r *agentv1.CreateRequest) { r.ImageDigest, r.Peers = w.image, w.add(n) }
+		old := to.create(fromPeer)
+		to.damageImage(w.image)
+		advanceClock(time.Second)
+		fresh := to.create(fromPeer)
+		if advanceClock(10 * time.Second); !to.sandbox(old).Interrupted {
+			m.t.Fatalf("it is %s, and still has the damaged file open", to.state(old))
+		}
+		_, err := to.resumeIt(old)
+		if advanceClock(10 * time.Second); err != nil || to.state(old) != "running" || to.state(fresh) != "running" {
+			m.t.Errorf("on the good copy: %v, and they are %s and %s", err, to.state(old), to.state(fresh))
 		}
 	})
 }

@@ -38,8 +38,8 @@ type instance struct {
 	incarnation int              // numbers the sandbox's guests; watchers of earlier guests are ignored
 	dirty       bool             // it is paused or migrating, and its guest or network may still exist
 	resident    *journal.Network // the network of a paused sandbox's frozen guest; nil if there is none
-	// launched means that this process started the guest. Any other may run an older release, which a pause and resume must replace.
-	launched bool
+	// launchedAt is when this process started the guest, or zero. Any other may run an older release, which a pause and resume must replace.
+	launchedAt time.Time
 	// connClosed, of capacity 1, is signaled when a connection closes during opDrain.
 	connClosed chan struct{}
 	resume     resumeAttempt

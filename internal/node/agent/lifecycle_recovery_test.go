@@ -121,13 +121,17 @@ func TestFreezeSuspendsTheTimeout(t *testing.T) {
 	}
 }
 
-// damage changes the files in a checkpoint to "Saved", and has the node notice it.
-func (w *world) damage(h *member, id string) {
+// damageSilently hashes a checkpoint, and then changes its files to "Saved".
+func (w *world) damageSilently(h *member, id string) {
 	w.check(h.saves.Verify(w.t.Context(), id))
 	path := filepath.Join(h.m.dir, "snapshots", id, "state", "checkpoint.json")
 	raw, err := os.ReadFile(path)
 	w.check(errors.Join(err, os.WriteFile(path, []byte(strings.ReplaceAll(string(raw), "saved", "Saved")), 0o600)))
-	if h.saves.Verify(w.t.Context(), id) == nil {
+}
+
+// damage is damageSilently, and has the node notice it.
+func (w *world) damage(h *member, id string) {
+	if w.damageSilently(h, id); h.saves.Verify(w.t.Context(), id) == nil {
 		w.t.Fatal("the damage was not noticed")
 	}
 }
@@ -160,16 +164,31 @@ func TestDamagedCheckpointNeedsAnOverride(t *testing.T) {
 	}
 }
 
+func TestResumeFindsDamage(t *testing.T) {
+	for _, start := range []func(*world, types.SandboxID) error{(*world).resume, (*world).restart} {
+		withWorld(t, 1, func(w *world) {
+			id := w.start()
+			w.check(w.pause(id))
+			w.pass(2 * residentTTL)
+			w.damageSilently(w.home(id), w.box(id).Checkpoint)
+			w.wantConflict(start(w, id), "--allow-damaged")
+			w.await("the mark", func() bool { return w.box(id).Damaged })
+		})
+	}
+}
+
 func TestResumeDoesNotPreventTheRepairOfACheckpoint(t *testing.T) {
-	withWorld(t, 2, func(w *world) {
-		id := w.start()
-		w.check(w.pause(id))
-		w.pass(3 * time.Second)
-		w.damage(w.home(id), w.box(id).Checkpoint)
-		if w.await("the repair", func() bool { return w.resume(id) == nil }); w.files(id) != "saved" {
-			w.t.Errorf("it has the files %q", w.files(id))
-		}
-	})
+	for _, damage := range []func(*world, *member, string){(*world).damage, (*world).damageSilently} {
+		withWorld(t, 2, func(w *world) {
+			id := w.start()
+			w.check(w.pause(id))
+			w.pass(2 * residentTTL)
+			damage(w, w.home(id), w.box(id).Checkpoint)
+			if w.await("the repair", func() bool { return w.resume(id) == nil }); w.files(id) != "saved" {
+				w.t.Errorf("it has the files %q", w.files(id))
+			}
+		})
+	}
 }
 
 func TestSeatsReturnAfterAPowerLoss(t *testing.T) {

@@ -44,6 +44,9 @@ func (gs *guests) measure(ctx context.Context, in *instance, why occasion) (read
 	if host, ok := gs.cpu.(engine.Accountant); ok && worked {
 		r.counters = new(host.Counters(in.id))
 	}
+	if why == final {
+		gs.measureDrops(ctx)
+	}
 	if why == final || worked && hasRules {
 		gs.measureEgress(ctx, in)
 	}
@@ -70,6 +73,22 @@ func (gs *guests) measureEgress(ctx context.Context, in *instance) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
 	in.meter.addEgress(entries)
+}
+
+// measureDrops counts the new drops at the connection limits, for all guests.
+func (gs *guests) measureDrops(ctx context.Context) {
+	drops, err := gs.network.TakeDrops()
+	if err != nil {
+		gs.log.DebugContext(ctx, "dropped connections not counted", slog.Any("err", err))
+	}
+	for id, n := range drops {
+		gs.metrics.drops.Add(float64(n))
+		if in, ok := gs.get(id); ok {
+			in.mu.Lock()
+			in.meter.Pending.Dropped, in.meter.unsaved = in.meter.Pending.Dropped+n, true
+			in.mu.Unlock()
+		}
+	}
 }
 
 // saveMeter writes a sandbox's measurements to the journal, unless they were written within minAge or an operation is in flight.

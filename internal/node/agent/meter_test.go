@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/google/go-cmp/cmp"
+	"github.com/prometheus/client_golang/prometheus/testutil"
 
 	"github.com/cloister-dev/cloister/internal/core/activity"
 	"github.com/cloister-dev/cloister/internal/core/types"
@@ -73,6 +74,25 @@ func TestActivitySurvivesRestartsAndMoves(t *testing.T) {
 		want := activity.Usage{CPU: 9 * time.Second, PeakMemory: small().MemoryBytes, PeakDisk: 200 * mib, OOMKills: 2, Killed: []string{"cc1", "ld"}}
 		if diff := cmp.Diff(want, got); diff != "" {
 			m.t.Error(diff)
+		}
+	})
+}
+
+func TestDropsAreReported(t *testing.T) {
+	bubble(t, func(m *testHost) {
+		n := m.boot()
+		id := n.create()
+		drop := func() {
+			m.net.mu.Lock()
+			defer m.net.mu.Unlock()
+			m.net.drops = map[types.SandboxID]int64{id: 2, "": 1}
+		}
+		drop()
+		advanceClock(6 * time.Second)
+		drop() // after the last sample
+		m.check(n.kill(id))
+		if own, all := activityOf(id, m).Dropped, testutil.ToFloat64(n.metrics.drops); own != 4 || all != 6 {
+			m.t.Errorf("the sandbox has %d drops, and the node %v; want 4 and 6", own, all)
 		}
 	})
 }

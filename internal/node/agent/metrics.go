@@ -19,6 +19,7 @@ type metrics struct {
 	builds     *prometheus.HistogramVec
 	saves      *prometheus.HistogramVec
 	damaged    prometheus.Counter
+	drops      prometheus.Counter
 	badImages  prometheus.CounterFunc
 	reconciled prometheus.Gauge
 	reported   prometheus.Gauge
@@ -51,6 +52,9 @@ func newMetrics(store imageUpkeep) *metrics {
 		damaged: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "cloister_node_damaged_checkpoints_total", Help: "Checkpoints that did not match their checksums.",
 		}),
+		drops: prometheus.NewCounter(prometheus.CounterOpts{
+			Name: "cloister_node_dropped_connections_total", Help: "Attempts of guests to connect that were dropped at the limit of a guest or of the node.",
+		}),
 		badImages: prometheus.NewCounterFunc(prometheus.CounterOpts{
 			Name: "cloister_node_damaged_images_total", Help: "Template images that did not match their checksums.",
 		}, func() float64 { return float64(store.Damages(context.Background())) }),
@@ -63,7 +67,7 @@ func (m *metrics) register(reg prometheus.Registerer, other prometheus.Collector
 	if reg == nil {
 		return nil
 	}
-	for _, c := range []prometheus.Collector{m.creates, m.seconds, m.builds, m.saves, m.damaged, m.badImages, m.reconciled, m.reported, m.sampled, other} {
+	for _, c := range []prometheus.Collector{m.creates, m.seconds, m.builds, m.saves, m.damaged, m.drops, m.badImages, m.reconciled, m.reported, m.sampled, other} {
 		if err := reg.Register(c); err != nil {
 			return fmt.Errorf("register metrics: %w", err)
 		}

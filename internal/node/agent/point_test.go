@@ -278,12 +278,12 @@ func TestFailedRecoveryShowsItsCause(t *testing.T) {
 		id := n.create(func(r *agentv1.CreateRequest) { r.AutoPause = true })
 		n.cycle(id)
 		n = n.cutPower()
-		held, err := n.saves.Hold(n.sandbox(id).Checkpoint)
-		m.check(errors.Join(err, os.Remove(filepath.Join(held.Dir, held.Manifest.Names()[0]))))
-		held.Release()
 		for range 2 {
+			m.net.mu.Lock()
+			m.net.failNext = errors.New("no link")
+			m.net.mu.Unlock()
 			if _, err := n.resumeIt(id, asServer); err == nil {
-				m.t.Fatal("the resume succeeded without its checkpoint")
+				m.t.Fatal("the resume succeeded without a network")
 			}
 		}
 		if b := n.sandbox(id); strings.Count(b.Reason, "its resume failed") != 1 || !strings.HasPrefix(b.Reason, "returned to its recovery point") {

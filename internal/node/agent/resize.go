@@ -57,7 +57,7 @@ func (sv *saver) checkResize(ctx context.Context, in *instance, size types.Resou
 	if _, err := sv.guests.mountsOf(ctx, &r); err != nil { // a host directory may be gone since it was mounted
 		return err
 	}
-	return errors.Join(sv.checkDamage(r), sv.checkImage(ctx, &r), sv.checkNotEvacuating())
+	return errors.Join(sv.checkDamage(ctx, in), sv.checkImage(ctx, &r), sv.checkNotEvacuating())
 }
 
 // resize consists of ordinary pauses and resumes. Each records the state that the sandbox must end in, so a crash at any point only delays

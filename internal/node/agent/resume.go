@@ -85,8 +85,11 @@ func (sv *saver) resume(ctx context.Context, in *instance, w *resumeSpec) (resum
 	case r.Guarded && !w.permitted:
 		return false, errGuarded(&r)
 	}
-	if err := errors.Join(sv.checkDamage(r), sv.checkImage(ctx, &r)); err != nil && !w.allowDamaged {
+	if err := errors.Join(sv.checkDamage(ctx, in), sv.checkImage(ctx, &r)); err != nil && !w.allowDamaged {
+		in.guardedGeneration.Store(0) // the server has withdrawn the replica, so stepRepair must wait for the next
 		return false, err
+	} else if err != nil {
+		in.markDamaged()
 	}
 	if last := in.lastResume(); last.number != before && last.err != nil {
 		return false, last.err // a concurrent resume has just failed
@@ -169,6 +172,9 @@ func (sv *saver) finishResume(ctx context.Context, in *instance, w *resumeSpec) 
 	}
 	if w.autoPause != nil {
 		r.AutoPause = *w.autoPause
+	}
+	if w.allowDamaged {
+		r.AcceptsDamage = sv.isDamaged(ctx, r.ImageDigest)
 	}
 	if w.loss != nil {
 		r.Loss = types.Loss{At: now(), Cause: types.CauseRestart, Message: "it was booted from its files: " + w.loss.Error()}

@@ -2,6 +2,7 @@ package agent
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"time"
@@ -67,7 +68,7 @@ func (sv *saver) rollback(ctx context.Context, in *instance, id string, permitte
 	case r.Guarded && !permitted:
 		return errGuarded(&r)
 	}
-	if err := sv.checkImage(ctx, new(in.record())); err != nil {
+	if err := errors.Join(sv.checkImage(ctx, new(in.record())), sv.checkSource(ctx, id, 0)); err != nil {
 		return err
 	}
 	release, err := sv.admitRestore(spec)

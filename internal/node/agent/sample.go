@@ -82,6 +82,7 @@ func (a *Agent) sample(ctx context.Context) error {
 			return nil
 		case <-t.C:
 		}
+		a.guests.measureDrops(ctx)
 		for _, in := range a.instances() {
 			if r := in.record(); r.State != types.StateRunning || ctx.Err() != nil {
 				continue
@@ -90,6 +91,7 @@ func (a *Agent) sample(ctx context.Context) error {
 				a.log.DebugContext(ctx, "sandbox not sampled", slog.String("sandbox_id", string(in.id)), slog.Any("err", err))
 			}
 			a.saveMeter(ctx, in, saveMeterEvery)
+			a.pauseIfDamaged(ctx, in)
 		}
 		a.metrics.sampled.SetToCurrentTime()
 	}

@@ -162,6 +162,38 @@ func (s *Store) Verify(ctx context.Context, id string) error {
 	return nil
 }
 
+// Check verifies the files that have a checksum, before a guest starts from them. It skips a file that has passed within maxAge and was not
+// modified since, so that many starts share one read. Errors: ErrDamaged, ErrNotFound.
+func (s *Store) Check(ctx context.Context, id string, maxAge time.Duration) error {
+	h, err := s.Hold(id)
+	if err != nil {
+		return err
+	}
+	defer h.Release()
+	release, err := s.checks.Acquire(ctx, id)
+	if err != nil {
+		return fmt.Errorf("verify checkpoint %s: %w", id, err)
+	}
+	defer release()
+	for name := range h.Checksums() {
+		var modified time.Time
+		if info, err := os.Stat(filepath.Join(h.Dir, name)); err == nil { // Verify reports a missing file
+			modified = info.ModTime()
+		}
+		if last := h.entry.passed[name]; time.Since(last.at) < maxAge && modified.Equal(last.modified) {
+			continue
+		}
+		if err := h.Verify(ctx, name); err != nil {
+			return err
+		}
+		h.entry.passed[name] = pass{time.Now(), modified}
+	}
+	return h.Damage()
+}
+
+// pass is when a file has passed Check, and its modification time then.
+type pass struct{ at, modified time.Time }
+
 // Verify is Store.Verify for one file.
 func (h *Held) Verify(ctx context.Context, name string) error {
 	if err := h.Damage(); err != nil {

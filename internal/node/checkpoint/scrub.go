@@ -99,7 +99,7 @@ func (s *Store) scrub(ctx context.Context, e *entry, all bool) error {
 //
 // Preconditions: s.mu is locked.
 func (s *Store) addLocked(m *Manifest, sums Checksums, verifiedAt time.Time) {
-	e := &entry{manifest: *m, sums: Checksums{}, checkAt: time.Now().Add(hashDelay)}
+	e := &entry{manifest: *m, sums: Checksums{}, passed: map[string]pass{}, checkAt: time.Now().Add(hashDelay)}
 	for name := range m.Files {
 		sum, ok := sums[name]
 		if !ok {

@@ -22,6 +22,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/lib/diskclaim"
 	"github.com/cloister-dev/cloister/internal/lib/durable"
+	"github.com/cloister-dev/cloister/internal/lib/keylock"
 )
 
 // The names inside the store's directory.
@@ -44,6 +45,7 @@ type Store struct {
 	log *slog.Logger
 	// scheduled wakes Scrub, and damaged wakes AwaitDamage. Both have capacity 1.
 	scheduled, damaged chan struct{}
+	checks             keylock.Set[string]
 
 	mu      sync.Mutex
 	entries map[string]*entry
@@ -65,6 +67,8 @@ type entry struct {
 	// damage is the first failed verification. reported means that AwaitDamage has returned it.
 	damage                error
 	reported, quarantined bool
+	// passed is guarded by the checkpoint's lock in Store.checks.
+	passed map[string]pass
 
 	// dirLock is held while the directory gets its checksums or is renamed.
 	dirLock sync.Mutex

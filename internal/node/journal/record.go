@@ -43,6 +43,8 @@ type Record struct {
 	GuestLost bool `json:"guest_lost,omitempty"`
 	// PauseAgain is the kind of the pause to which a sandbox returns that runs only for its restart.
 	PauseAgain types.CheckpointKind `json:"pause_again,omitempty"`
+	// AcceptsDamage means that its user has resumed the sandbox on a damaged image.
+	AcceptsDamage bool `json:"accepts_damage,omitempty"`
 	// PauseReason is the reason of an interrupted sandbox without the error of its last resume.
 	PauseReason string `json:"pause_reason,omitempty"`
 	// FrozenAt is the time up to which EndAt includes the current freeze.

@@ -19,6 +19,8 @@ const (
 	KindLost         = "lost"
 	KindExpired      = "expired"
 	KindDisconnected = "disconnected"
+	KindDamaged      = "damaged"
+	KindDropped      = "dropped"
 )
 
 const (
@@ -44,6 +46,8 @@ func (r *Record) Disturbances() (found []Disturbance) {
 		{KindLost, r.lost()},
 		{KindExpired, r.expired()},
 		{KindDisconnected, r.disconnected()},
+		{KindDamaged, r.damaged()},
+		{KindDropped, r.dropped()},
 	} {
 		if d.Message != "" {
 			found = append(found, d)
@@ -145,6 +149,20 @@ func (r *Record) disconnected() string {
 		return ""
 	}
 	return "the guest reported that the client lost its connection to " + Count(n, "command", "commands")
+}
+
+func (r *Record) damaged() string {
+	if !r.Damaged {
+		return ""
+	}
+	return "it ran on a damaged image or checkpoint, and may have read wrong data"
+}
+
+func (r *Record) dropped() string {
+	if r.Dropped == 0 {
+		return ""
+	}
+	return Count(r.Dropped, "attempt to connect was", "attempts to connect were") + " dropped at the connection limit of the sandbox or its node"
 }
 
 // Count formats a number with its noun.

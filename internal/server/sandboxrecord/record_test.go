@@ -68,6 +68,8 @@ func TestMeasurementsThatDisturb(t *testing.T) {
 		"a timeout on a busy node":            {activity.Usage{CPU: 9 * s, Waited: s}, timedOut, KindStarved},
 		"a timeout at its own limit":          {activity.Usage{CPU: 10 * s, Throttled: 5 * s}, timedOut, KindThrottled},
 		"a write that failed between samples": {activity.Usage{}, activity.CommandCounts{NoSpace: 1}, KindDiskFull},
+		"a damaged image":                     {activity.Usage{Damaged: true}, activity.CommandCounts{}, KindDamaged},
+		"too many connections":                {activity.Usage{Dropped: 3}, activity.CommandCounts{}, KindDropped},
 		"a restart of the proxy":              {activity.Usage{}, activity.CommandCounts{Total: 1, Disconnected: 1}, KindDisconnected},
 		"a full disk":                         {activity.Usage{PeakDisk: 950 << 20}, activity.CommandCounts{}, KindDiskFull},
 		"a killed process and a denied one":   {activity.Usage{OOMKills: 1, Denied: 1}, activity.CommandCounts{}, "out_of_memory denied"},

@@ -927,7 +927,7 @@ Sandbox:
   recovery_point_at: The time of the saved state to which it can return if its guest is lost. Absent while it is paused.
   recovered_at: When it last returned to a recovery point.
   recovered_from: The time of that recovery point. What it did between that time and the failure is lost.
-  cause: "Why it does not execute: request, timeout, quota, workshop, out_of_memory, shutdown, evacuation, move, restart, recovery, low_memory, low_disk, crash, host_failure, node_down or node_removed. Later versions may add values."
+  cause: "Why it does not execute: request, timeout, quota, workshop, out_of_memory, shutdown, evacuation, move, restart, recovery, low_memory, low_disk, crash, host_failure, damaged, node_down or node_removed. Later versions may add values."
   frozen: It is running, but does not execute until its node has enough disk space or memory. Its timeout is suspended.
   interrupted: The server will run it again without a request.
   recoverable: It is lost or has failed, and has a recovery point.
@@ -1427,7 +1427,7 @@ SandboxRecord:
 
 Disturbance:
   _: Something other than a sandbox's own work that may have changed its result.
-  kind: {enum: [out_of_memory, disk_full, starved, throttled, denied, frozen, lost, expired, disconnected]}
+  kind: {enum: [out_of_memory, disk_full, starved, throttled, denied, frozen, lost, expired, disconnected, damaged, dropped]}
 
 GuestCommands:
   _: What a guest has reported of the commands that clients started. Root in the sandbox can forge it.

@@ -40,6 +40,8 @@ export const record = {
     lost: 'Lost',
     expired: 'Expired',
     disconnected: 'Disconnected',
+    damaged: 'Damaged data',
+    dropped: 'Connections dropped',
   },
   measures: {
     duration_seconds: 'Duration',

@@ -138,6 +138,7 @@ export const sandboxes = {
     low_disk: 'Node low on disk space',
     crash: 'Crash',
     host_failure: 'Host failure',
+    damaged: 'Image damaged',
     node_down: 'Node down',
     node_removed: 'Node removed',
   },
