@@ -83,7 +83,8 @@ func TestVMDiskTravels(t *testing.T) {
 	}
 }
 
-// checkSavedIdentity checks that a saved image lacks the machine ID, and that the VM and its export retain it.
+// checkSavedIdentity checks that a saved image lacks the machine ID, and that the VM and its export retain it. A disk that cannot
+// be cleaned becomes no image.
 func checkSavedIdentity(t *testing.T, dataDir string) {
 	t.Helper()
 	run, dir := expectCLI(t, dataDir), t.TempDir()
@@ -95,6 +96,11 @@ func checkSavedIdentity(t *testing.T, dataDir string) {
 		t.Error("the saved image has the machine ID of its source")
 	}
 	run(0, "source-id", "vm export source -")
+
+	emulator.Output(t, dir, "sh", "-ec", "printf XFSB > xfs; truncate -s 8M xfs")
+	run(0, "", "image add xfs", filepath.Join(dir, "xfs"))
+	run(0, "", "vm create fedora --off --image xfs"+tinyVM)
+	run(1, "cloister vm export", "image add secrets --from-vm fedora")
 }
 
 // TestVMRequestsAreChecked covers checksums, user data, and the node's physical memory.

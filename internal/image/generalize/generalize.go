@@ -10,6 +10,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"slices"
 
 	"golang.org/x/sys/unix"
 
@@ -19,19 +20,21 @@ import (
 // Tool runs a program of e2fsprogs with the scratch file as its last argument. It returns the combined output and the exit code.
 type Tool func(ctx context.Context, input, program string, args ...string) (output string, code int, err error)
 
-// ErrUnchanged means that the disk is intact but still has its identity.
-var ErrUnchanged = errors.New("the disk was not generalized")
+// ErrUnchanged means that the disk may still have the identity and the user data of a system.
+var ErrUnchanged = errors.New("its keys and user data cannot be removed")
 
-// Disk generalizes each root file system on a disk. It edits a copy in scratch, and writes that back only if it passes a check. After an
-// error other than ErrUnchanged, the disk is unusable.
+// Disk generalizes each root file system on a disk. It edits a copy in scratch, and writes that back only if it passes a check. It
+// accepts a disk without a Unix system, such as that of Windows, as it is. After an error, the disk must not become an image.
 func Disk(ctx context.Context, disk, scratch *os.File, run Tool) error {
-	all, err := extFileSystems(disk)
+	all, err := partitionsOf(disk)
 	if err != nil {
 		return err
 	}
-	var failed error
 	found := false
 	for _, p := range all {
+		if !p.has(disk, extMagicOffset, extMagic) {
+			continue
+		}
 		if err := errors.Join(ctx.Err(), scratch.Truncate(0), scratch.Truncate(p.size)); err != nil {
 			return err
 		}
@@ -39,7 +42,10 @@ func Disk(ctx context.Context, disk, scratch *os.File, run Tool) error {
 			return err
 		}
 		isRoot, err := reset(ctx, run)
-		if failed = errors.Join(failed, err); err != nil || !isRoot {
+		if err != nil {
+			return fmt.Errorf("%w: %w", ErrUnchanged, err)
+		}
+		if !isRoot {
 			continue
 		}
 		if err := unix.Fallocate(int(disk.Fd()), unix.FALLOC_FL_PUNCH_HOLE|unix.FALLOC_FL_KEEP_SIZE, p.start, p.size); err != nil {
@@ -50,11 +56,8 @@ func Disk(ctx context.Context, disk, scratch *os.File, run Tool) error {
 		}
 		found = true
 	}
-	switch {
-	case found:
+	if found || !slices.ContainsFunc(all, func(p extent) bool { return p.mayHoldUnix(disk) }) {
 		return nil
-	case failed != nil:
-		return fmt.Errorf("%w: %w", ErrUnchanged, failed)
 	}
 	return fmt.Errorf("%w: it has no root file system of the type ext2, ext3 or ext4", ErrUnchanged)
 }

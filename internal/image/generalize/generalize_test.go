@@ -69,8 +69,9 @@ func TestDisk(t *testing.T) {
 	}{
 		"GPT":                 {head: gpt(), want: "lesson"},
 		"MBR and power loss":  {head: mbr(), debugfs: "feature needs_recovery", want: "lesson"},
-		"cloud-init disabled": {shell: "put x etc/cloud/cloud-init.disabled", want: "key state lesson"},
-		"cloud-init removed":  {shell: "rm usr/bin/cloud-init", want: "key state lesson"},
+		"cloud-init disabled": {shell: "put x etc/cloud/cloud-init.disabled", want: "key lesson"},
+		"cloud-init removed":  {shell: "rm usr/bin/cloud-init", want: "key lesson"},
+		"separate /var":       {shell: "put x etc/cloud/cloud.cfg; mv var elsewhere; mkdir var", want: everything},
 		"no system":           {shell: "mv etc backup", want: everything},
 		"damaged":             {debugfs: "unlink home", want: everything},
 		"unknown feature":     {debugfs: "feature FEATURE_I30", want: everything},
@@ -90,7 +91,7 @@ func TestDisk(t *testing.T) {
 			err := Disk(t.Context(), disk, scratch, toolFor(scratch.Name()))
 			after := must(os.ReadFile(disk.Name()))
 			if test.want == everything {
-				if !errors.Is(err, ErrUnchanged) || !bytes.Equal(before, after) {
+				if errors.Is(err, ErrUnchanged) == (name == "no system") || !bytes.Equal(before, after) {
 					t.Errorf("%v; want an unchanged disk", err)
 				}
 				return
@@ -108,6 +109,32 @@ func TestDisk(t *testing.T) {
 				t.Error(out)
 			}
 		})
+	}
+}
+
+func TestOtherFileSystems(t *testing.T) {
+	for name, test := range map[string]struct {
+		magic    string
+		at, size int64
+		rejected bool
+	}{
+		"XFS":      {"XFSB", 0, partitionBytes, true},
+		"Btrfs":    {"_BHRfS_M", 0x10040, partitionBytes, true},
+		"LVM":      {"LABELONE", sector, partitionBytes, true},
+		"LUKS":     {"LUKS\xba\xbe", 0, partitionBytes, true},
+		"unknown":  {"?", 0, 1 << 30, true},
+		"NTFS":     {"NTFS    ", 3, 1 << 30, false},
+		"EFI":      {"FAT32   ", 82, 1 << 30, false},
+		"reserved": {"", 0, 16 << 20, false},
+	} {
+		disk, head := must(os.CreateTemp(t.TempDir(), "")), mbr()
+		binary.LittleEndian.PutUint32(head[458:], uint32(test.size/sector))
+		must(disk.Write(head))
+		must(disk.WriteAt([]byte(test.magic), partitionStart+test.at))
+		must(disk.WriteAt([]byte("end"), partitionStart+test.size))
+		if err := errors.Join(Disk(t.Context(), disk, nil, nil), disk.Close()); errors.Is(err, ErrUnchanged) != test.rejected || (err != nil) != test.rejected {
+			t.Errorf("%s: %v; want it rejected: %t", name, err, test.rejected)
+		}
 	}
 }
 

@@ -18,8 +18,27 @@ type extent struct{ start, size int64 }
 
 func (e extent) end() int64 { return e.start + e.size }
 
-// extFileSystems returns the partitions that have the superblock of ext2, ext3 or ext4.
-func extFileSystems(disk *os.File) ([]extent, error) {
+// extMagic is in the superblock of ext2, ext3 and ext4.
+const extMagic, extMagicOffset = "\x53\xef", 1024 + 56
+
+// maxAuxiliaryBytes is the size of Microsoft's largest reserved partition. Those of boot loaders are smaller.
+const maxAuxiliaryBytes = 128 << 20
+
+func (e extent) has(disk *os.File, offset int64, magic string) bool {
+	got := make([]byte, len(magic))
+	_, err := disk.ReadAt(got, e.start+offset)
+	return err == nil && string(got) == magic
+}
+
+// mayHoldUnix reports whether a partition has a Linux format that e2fsprogs cannot edit, or is large enough for a system and has no format of Windows.
+func (e extent) mayHoldUnix(disk *os.File) bool {
+	has := func(offset int64, magic string) bool { return e.has(disk, offset, magic) }
+	linux := has(0, "XFSB") || has(0x10040, "_BHRfS_M") || has(sector, "LABELONE") || has(0, "LUKS")
+	windows := has(3, "NTFS") || has(3, "-FVE-FS-") || has(3, "EXFAT") || has(54, "FAT") || has(82, "FAT")
+	return linux || !windows && (e.start > 0 || has(extMagicOffset, extMagic)) && e.size > maxAuxiliaryBytes
+}
+
+func partitionsOf(disk *os.File) ([]extent, error) {
 	size, err := disk.Seek(0, io.SeekEnd)
 	if err != nil {
 		return nil, err
@@ -28,12 +47,7 @@ func extFileSystems(disk *os.File) ([]extent, error) {
 	if _, err := disk.ReadAt(t[:], 0); err != nil && !errors.Is(err, io.EOF) {
 		return nil, err
 	}
-	return slices.DeleteFunc(t.partitions(size), func(p extent) bool {
-		const magicOffset = 1024 + 56
-		var magic [2]byte
-		_, err := disk.ReadAt(magic[:], p.start+magicOffset)
-		return err != nil || magic != [2]byte{0x53, 0xef}
-	}), nil
+	return t.partitions(size), nil
 }
 
 // partitions returns the GPT or primary MBR partitions, or the whole disk if it has none. They are inside the disk and do not overlap.

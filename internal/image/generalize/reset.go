@@ -16,6 +16,9 @@ func reset(ctx context.Context, run Tool) (isRoot bool, err error) {
 	if len(etc) == 0 {
 		return false, e.err
 	}
+	if etc["cloud"] != "" && len(e.list(ctx, "/var/lib")) == 0 {
+		return true, errors.New("/var is not on the root file system")
+	}
 	switch etc["machine-id"] {
 	case regular:
 		e.truncate("/etc/machine-id") // without the file, systemd would also reset which units are enabled
@@ -28,10 +31,10 @@ func reset(ctx context.Context, run Tool) (isRoot bool, err error) {
 	e.remove(ctx, "/var/lib/systemd", "random-seed")
 	e.remove(ctx, "/var/log/journal", "*") // each entry has the machine ID
 	if usesCloudInit(ctx, e) {
-		e.remove(ctx, "/var/lib/cloud", "instance", "instances", "data")
-		e.remove(ctx, "/var/log", "cloud-init*.log*")
 		e.remove(ctx, "/etc/ssh", "ssh_host_*_key", "ssh_host_*_key.pub")
 	}
+	e.remove(ctx, "/var/lib/cloud", "instance", "instances", "data")
+	e.remove(ctx, "/var/log", "cloud-init*.log*")
 	if err := e.apply(ctx); err != nil {
 		return true, err
 	}

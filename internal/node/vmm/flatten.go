@@ -44,7 +44,7 @@ func (ms *Manager) Flatten(ctx context.Context, id types.VMID, asImage bool, rea
 	}
 	send := func(f *os.File) error { written(); return read(f) }
 	if asImage {
-		return ms.generalize(ctx, id, f, send)
+		return ms.generalize(ctx, f, send)
 	}
 	return send(f)
 }

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"io"
-	"log/slog"
 	"os"
 	"path/filepath"
 	"slices"
@@ -12,6 +11,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/engine/qemu/jail"
 	"github.com/cloister-dev/cloister/internal/image/generalize"
@@ -24,7 +24,7 @@ const (
 )
 
 // generalize removes a VM's identity from a raw copy of its disk, and passes the result to read as a qcow2 file.
-func (ms *Manager) generalize(ctx context.Context, id types.VMID, raw *os.File, read func(*os.File) error) (err error) {
+func (ms *Manager) generalize(ctx context.Context, raw *os.File, read func(*os.File) error) (err error) {
 	f, err := os.CreateTemp(ms.cfg.Dir, ".flat-")
 	if err != nil {
 		return err
@@ -35,7 +35,7 @@ func (ms *Manager) generalize(ctx context.Context, id types.VMID, raw *os.File, 
 		return err
 	}
 	if err := generalize.Disk(ctx, raw, f, ms.fsTool(f.Name(), info.Size())); errors.Is(err, generalize.ErrUnchanged) {
-		ms.log.WarnContext(ctx, "saved image retains the identity of its VM", slog.String("vm_id", string(id)), slog.Any("err", err))
+		return errdefs.Conflictf("the disk cannot become an image, because %v; for an exact copy with its secrets, use `cloister vm export` and `cloister image add`", err)
 	} else if err != nil {
 		return err
 	}

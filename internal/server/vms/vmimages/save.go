@@ -12,7 +12,7 @@ import (
 // Disk is the disk of a VM.
 type Disk struct {
 	VM types.VM
-	// Open returns it as a standalone qcow2 file. OpenGeneralized also removes the VM's identity, if the node can edit its file system.
+	// Open returns it as a standalone qcow2 file. OpenGeneralized also removes the VM's identity, or fails if the node cannot.
 	Open, OpenGeneralized func(context.Context) (io.ReadCloser, error)
 }
 
