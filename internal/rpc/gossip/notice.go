@@ -270,7 +270,8 @@ func (c *Pool) Peers() []Peer {
 	return out
 }
 
-// Roster returns one current entry per host, for display: that of a member if it is still one, otherwise the latest notice.
+// Roster returns one current entry per host, for display: that of a member if it is still one, otherwise the latest notice. It omits
+// an offline host whose number another member has taken.
 func (c *Pool) Roster() []Peer {
 	c.Reverify()
 	var out []Peer
@@ -284,7 +285,13 @@ func (c *Pool) Roster() []Peer {
 			out[i] = p
 		}
 	}
-	return out
+	all := slices.Clone(out)
+	return slices.DeleteFunc(out, func(p Peer) bool { // no revocation names a removed server
+		replaces := func(next Peer) bool {
+			return next.trusted() && next.Number == p.Number && (next.Online || next.sequence > p.sequence)
+		}
+		return !p.Online && p.Number != 0 && slices.ContainsFunc(all, replaces)
+	})
 }
 
 func (p *Peer) trusted() bool { return p.Signed && p.Rejected == "" }

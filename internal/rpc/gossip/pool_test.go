@@ -294,6 +294,20 @@ func TestRosterAfterRemoval(t *testing.T) {
 	}
 }
 
+// TestRosterAfterReplacement has a host return with a new identity, as a server does after a reset. No revocation names the old one.
+func TestRosterAfterReplacement(t *testing.T) {
+	members := newMembers(t, "ours", "aaaaaa", "bbbbbb", "cccccc")
+	old, next, viewer := open(t, "old", key('k'), members[0]), open(t, "next", key('k'), members[1]), open(t, "viewer", key('k'), members[2])
+	if err := errors.Join(old.Announce(Notice{Number: 2, Name: "two"}), next.Announce(Notice{Number: 2, Name: "two"}), next.Dial(t.Context(), viewer.Address())); err != nil {
+		t.Fatal(err)
+	}
+	await(t, viewer, "the new member", func(all []Peer) bool { return len(all) == 1 && all[0].Online })
+	viewer.take(old.own)
+	if all := viewer.Roster(); len(all) != 1 || all[0].Machine != "next" {
+		t.Errorf("%+v, want only the new member", all)
+	}
+}
+
 // TestHostReplacesNoticeOfItsClone checks that peers do not keep the name of a copy whose clock is ahead.
 func TestHostReplacesNoticeOfItsClone(t *testing.T) {
 	original, clone, peer := open(t, "m1", key('k'), nil), open(t, "m1", key('k'), nil), open(t, "m2", key('k'), nil)
