@@ -13,7 +13,8 @@ import (
 // newBackups returns the backup service of a control plane.
 func (s *serverRole) newBackups(ctx context.Context) (*backup.Service, error) {
 	d, cfg := s.host, s.host.cfg
-	schedule := backup.Schedule{Interval: cfg.BackupInterval, Keep: cfg.BackupsKept, Passphrase: cfg.CurrentBackupPassphrase, Images: cfg.BackupImages, All: cfg.BackupAll}
+	hasNode := d.roles.Node && d.group == nil
+	schedule := backup.Schedule{Interval: cfg.BackupInterval, Keep: cfg.BackupsKept, Passphrase: cfg.CurrentBackupPassphrase, Images: cfg.BackupImages, All: cfg.BackupAll && hasNode}
 	if cfg.BackupTo != "" && cfg.BackupInterval > 0 {
 		if cfg.BackupPassphrase == "" {
 			return nil, errdefs.Invalidf("backup-to is set, and scheduled backups are encrypted: set backup-passphrase-file, or set backup-interval to 0")
@@ -37,7 +38,7 @@ func (s *serverRole) newBackups(ctx context.Context) (*backup.Service, error) {
 		}
 		return source.Write(ctx, w, passphrase, opt)
 	}
-	service := backup.Config{Schedule: schedule, DataDir: cfg.DataDir, ClusterID: id, Write: write, HasNode: d.roles.Node && d.group == nil, Cluster: s.Cluster, Metrics: s.metrics}
+	service := backup.Config{Schedule: schedule, DataDir: cfg.DataDir, ClusterID: id, Write: write, HasNode: hasNode, Cluster: s.Cluster, Metrics: s.metrics}
 	if d.group != nil {
 		service.Shared, service.Host = s.store.Documents(serverDocuments), cfg.NodeName
 	}

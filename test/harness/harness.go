@@ -128,10 +128,10 @@ func smallPool(tb testing.TB) []string {
 	return []string{"--pool-min", "1", "--pool-max", "2"}
 }
 
-// daemonEnviron disables resident guests, so that every resume tests a checkpoint, and the slow second build of base.
-// A flag would stop version 0.1.
+// daemonEnviron disables resident guests, so that every resume tests a checkpoint, the slow second build of base, and the second copy of
+// each template, so that a test decides which nodes have an image. A flag would stop version 0.1.
 func daemonEnviron() []string {
-	return append([]string{"CLOISTER_STANDING_GUESTS=0", "CLOISTER_BASE_TOOLS=false"}, os.Environ()...)
+	return append([]string{"CLOISTER_STANDING_GUESTS=0", "CLOISTER_BASE_TOOLS=false", "CLOISTER_TEMPLATE_PLACEMENT=on_demand"}, os.Environ()...)
 }
 
 // cacheDir returns a directory that outlives the tests, so that distribution packages are downloaded only once.

@@ -47,8 +47,8 @@ func TestBackupOfWholeHost(t *testing.T) {
 	run("", "vm", "create", "one", "--image", "small", "--memory", "64MiB", "--disk", "64MiB")
 	talk(t, c.Client(), "one", "", "start 1")
 
-	backup("--all includes them", "backup", "create", filepath.Join(dir, "server.age"))
-	backup("created", "backup", "create", "--all", whole)
+	backup("snapshots, paused sandboxes, volumes and VM disks", "backup", "create", "--all=false", filepath.Join(dir, "server.age"))
+	backup("created", "backup", "create", whole)
 	if info, err := os.Stat(whole); err != nil || info.Size() > reflinks*reflinkBytes/2 {
 		t.Errorf("the backup: %v, %v; want shared blocks only once", info, err)
 	}

@@ -40,9 +40,9 @@ func TestRestoreFindsNodeData(t *testing.T) {
 	t.Parallel()
 	c, dir, run := backedUpHost(t, "--backup-interval", "0s")
 	const unmarked = "cloister-20200101T000000Z.tar.zst.age" // as 0.4 names it
-	run(true, "created", "backup", "create", dir)
+	run(true, "created", "backup", "create", "--all=false", dir)
 	run(true, "backup-all", "status")
-	run(true, "created", "backup", "create", "--all", filepath.Join(dir, unmarked))
+	run(true, "created", "backup", "create", filepath.Join(dir, unmarked))
 	run(true, "", "down", "--purge", "--yes")
 	c.Server.Kill()
 	run(false, unmarked, "restore", "--no-start", dir)
@@ -53,7 +53,7 @@ func TestRestoreFindsNodeData(t *testing.T) {
 // TestBackupDespiteVolumes has an upload that does not end, and a volume that cannot be copied.
 func TestBackupDespiteVolumes(t *testing.T) {
 	t.Parallel()
-	c, dir, run := backedUpHost(t, "--backup-all")
+	c, dir, run := backedUpHost(t)
 	c.Wait("the scheduled backup", func(context.Context) bool {
 		out, _ := try(t, c.Server, "backup", "ls", dir)
 		return strings.Contains(out, "whole host")

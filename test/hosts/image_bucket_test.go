@@ -47,7 +47,7 @@ func TestImagesInBucket(t *testing.T) {
 	if err := os.WriteFile(passphrase, []byte("correct horse battery\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	run("created", "backup", "create", dir, "--backup-passphrase-file", passphrase)
+	run("created", "backup", "create", "--all=false", dir, "--backup-passphrase-file", passphrase)
 	if err := addFile(t.Context(), c.Client(), "base", "newer"); err != nil {
 		t.Fatal(err)
 	}

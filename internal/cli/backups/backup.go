@@ -24,8 +24,8 @@ func (bc commands) backupCommand() *cobra.Command {
 		Use:   "backup",
 		Short: "Create, list and verify backups of the server",
 		Long: "Create, list and verify backups of the server.\n\n" +
-			"A backup has the server's records, secrets, settings, events and audit log. `backup create --all`\n" +
-			"adds the data of the server's own node. Set backup-to for scheduled backups.",
+			"A backup has the server's records, secrets, settings, events and audit log. On a single server,\n" +
+			"it also has the data of that host's node. Set backup-to for scheduled backups.",
 		Example: "  sudo cloister backup create /mnt/backups/\n  sudo cloister backup ls",
 	}, bc.createCommand(), bc.listCommand(), bc.verifyCommand())
 }
@@ -34,7 +34,7 @@ func (bc commands) backupCommand() *cobra.Command {
 type created struct {
 	Location string `json:"location"`
 	Bytes    int64  `json:"bytes"`
-	// Node is set with --all.
+	// Node is set if the backup has the node's data.
 	Node *client.NodeBackup `json:"node,omitempty"`
 }
 
@@ -44,14 +44,15 @@ func (bc commands) createCommand() *cobra.Command {
 		Use:   "create [FILE | DIRECTORY/ | s3://BUCKET/PREFIX | -]",
 		Short: "Back up the running server",
 		Long: "Back up the running server to an encrypted file. Run this as root on the server.\n\n" +
-			"--all adds this host's templates, snapshots, paused sandboxes, volumes and VM disks. Sandboxes that\n" +
-			"write to a volume, and running VMs, are frozen while their data is copied.\n\n" +
+			"On a single server with a node, the backup includes this host's templates, snapshots, paused\n" +
+			"sandboxes, volumes and VM disks. Sandboxes that write to a volume, and running VMs, are frozen while\n" +
+			"their data is copied. The command prints what the backup omits.\n\n" +
 			"The default location is backup-to. The command prompts for a passphrase unless the settings have one.",
-		Example: "  sudo cloister backup create /mnt/backups/ --all\n" +
+		Example: "  sudo cloister backup create /mnt/backups/\n" +
 			"  sudo cloister backup create s3://backups/cloister --s3-endpoint https://s3.example.com --images",
 		Args: optionalArg,
 	})
-	c.Flags().BoolVar(&req.All, "all", false, "include the data of this host's node, and the files of VM disk images")
+	c.Flags().BoolVar(&req.All, "all", false, "include the data of this host's node, and the files of VM disk images; default: backup-all, on a single server with a node")
 	c.Flags().BoolVar(&req.Images, "images", false, "include the files of VM disk images; default: backup-images")
 	c.RunE = func(c *cobra.Command, args []string) error {
 		t, err := bc.target(c, args)
@@ -60,6 +61,9 @@ func (bc commands) createCommand() *cobra.Command {
 		}
 		if !c.Flags().Changed("images") {
 			req.Images = t.cfg.BackupImages
+		}
+		if !c.Flags().Changed("all") {
+			req.All = t.cfg.BackupAll && hasNode(c.Context(), t.cfg.DataDir)
 		}
 		out, err := bc.create(c.Context(), t, req)
 		if err != nil {
@@ -85,7 +89,15 @@ func leftOut(req client.OpenBackupRequest) string {
 	if req.Images {
 		images = ""
 	}
-	return "not included: " + images + "template images, snapshots, paused sandboxes, volumes and VM disks; on a single host, --all includes them"
+	return "not included: " + images + backup.NodeContent
+}
+
+// hasNode reports whether the running server can back up its host whole. The backup itself reports a server that does not respond.
+func hasNode(ctx context.Context, dataDir string) bool {
+	api := client.NewLocal(datadir.SocketPath(dataDir))
+	defer api.Close()
+	st, err := api.GetStatus(ctx)
+	return err == nil && st.Backup != nil && st.Backup.Node != nil
 }
 
 func (bc commands) create(ctx context.Context, t *target, req client.OpenBackupRequest) (created, error) {
@@ -118,7 +130,7 @@ func (bc commands) create(ctx context.Context, t *target, req client.OpenBackupR
 		return created{}, err
 	}
 	record := client.RecordBackupRequest{Location: out.Location}
-	if st, err := api.GetStatus(ctx); err == nil && st.Backup != nil && st.Backup.Node != nil { // 0.4 does not know the field
+	if hasNode(ctx, t.cfg.DataDir) { // 0.4 does not know the field
 		record.Node = out.Node
 	}
 	return out, api.RecordBackup(ctx, record)
@@ -228,6 +240,8 @@ func contentRows(w io.Writer, c *backup.Contents) {
 		for _, volume := range c.Node.Omitted {
 			command.Row(w, "warning", "the backup lacks "+command.OneLine(volume))
 		}
+	} else {
+		command.Row(w, "not included", backup.NodeContent)
 	}
 	if len(c.MissingImages) > 0 {
 		command.Row(w, "warning", "the files of these VM disk images are not included: "+strings.Join(c.MissingImages, ", "))

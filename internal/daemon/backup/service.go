@@ -37,6 +37,9 @@ const (
 	shortID = 8
 )
 
+// NodeContent names what a backup of the server alone lacks.
+const NodeContent = "template images, snapshots, paused sandboxes, volumes and VM disks"
+
 // Schedule configures automatic backups. They are disabled if To is nil or Interval is 0.
 type Schedule struct {
 	To       *Location
@@ -149,7 +152,11 @@ func (s *Service) Record(ctx context.Context, location string, node *server.Node
 	if err != nil { // the backup itself is complete
 		s.cfg.Cluster.Log.LogAttrs(ctx, slog.LevelWarn, "time of the last backup not stored", cluster.ErrAttr(err))
 	}
-	s.cfg.Cluster.Emit(ctx, cluster.Event{Type: "backup_created", Message: "backup stored in " + location})
+	message := "backup stored in " + location
+	if node == nil {
+		message += ", without " + NodeContent
+	}
+	s.cfg.Cluster.Emit(ctx, cluster.Event{Type: "backup_created", Message: message})
 	if node != nil && len(node.Omitted) > 0 {
 		s.cfg.Cluster.Emit(ctx, cluster.Event{Type: "backup_failed", Message: fmt.Sprintf("%s lacks %.1000s", location, strings.Join(node.Omitted, "; "))})
 	}

@@ -146,7 +146,7 @@ func (s *Source) collect(ctx context.Context, snap *snapshot, images bool) error
 
 func (s *Source) collectNode(ctx context.Context, snap *snapshot) (err error) {
 	if s.Node == nil || s.Node() == nil || snap.manifest.Servers > 1 {
-		return errdefs.Invalidf("only a host that is both the only server and a node can be backed up whole: omit --all, or the setting backup-all")
+		return errdefs.Invalidf("only a host that is both the only server and a node can be backed up whole: omit --all")
 	}
 	snap.manifest.Format, snap.nodeCopy = formatWithNode, filepath.Join(s.DataDir, nodeDir, nodeCopyDir)
 	snap.manifest.Node, err = s.Node().stage(ctx, filepath.Join(s.DataDir, nodeDir), snap.nodeCopy)

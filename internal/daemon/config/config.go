@@ -96,7 +96,7 @@ type Config struct {
 	BackupInterval   time.Duration `name:"backup-interval" help:"time between scheduled backups; 0 disables them"`
 	BackupsKept      int           `name:"backups-kept" help:"number of scheduled backups to retain; backups that you create yourself are never deleted"`
 	BackupImages     bool          `name:"backup-images" help:"include the files of VM disk images in backups"`
-	BackupAll        bool          `name:"backup-all" help:"on a single server with a node, include the node's templates, snapshots, paused sandboxes, volumes and VM disks in scheduled backups"`
+	BackupAll        bool          `name:"backup-all" help:"on a single server with a node, include the node's templates, snapshots, paused sandboxes, volumes and VM disks in backups"`
 
 	DefaultTemplate  string        `name:"default-template" group:"Templates" help:"template for sandboxes that specify none; the first start builds it"`
 	BaseSources      []string      `name:"base-sources" common:"yes" help:"sources of the default template, tried in order: registry reference, oci:PATH, docker-archive:PATH, dir:PATH, debian:SUITE"`
@@ -228,7 +228,7 @@ func Default() *Config {
 	policy := scheduler.Policy{}.WithDefaults()
 	return &Config{ //nolint:gosec // a path, not a secret
 		DataDir: "/var/lib/cloister", Storage: StorageAuto, TrySandbox: true, APIAddr: "127.0.0.1:3000", ProxyAddr: "127.0.0.1:3002", ProxyHTTP1: "fast", IsolatePaths: "auto",
-		ClusterAddr: ":3003", NodeAddr: ":3004", StoreAddr: ":3008", CertificateLife: types.DefaultCertificateTTL, CertificateGrace: types.DefaultCertificateGrace, SnapshotReplicas: 2, TemplatePlacement: PlaceOnDemand,
+		ClusterAddr: ":3003", NodeAddr: ":3004", StoreAddr: ":3008", CertificateLife: types.DefaultCertificateTTL, CertificateGrace: types.DefaultCertificateGrace, SnapshotReplicas: 2, TemplatePlacement: "2", BackupAll: true,
 		StoragePlugins: "/usr/lib/cloister/storage",
 		ACMEDirectory:  letsEncrypt,
 		KernelDir:      "/",

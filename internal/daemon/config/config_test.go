@@ -173,6 +173,12 @@ func TestErrorsNameValueAndRemedy(t *testing.T) {
 	}
 }
 
+func TestDefaultsKeepCopies(t *testing.T) {
+	if c := config.Default(); c.PlacementCount() != 2 || !c.BackupAll {
+		t.Errorf("a template has %d copies, and backup-all is %t; want 2 and true", c.PlacementCount(), c.BackupAll)
+	}
+}
+
 func TestPlacementCount(t *testing.T) {
 	for text, want := range map[string]int{"on_demand": 0, "all": -1, "3": 3} {
 		c, err := load(t, nil, "--template-placement", text)
