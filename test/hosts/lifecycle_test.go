@@ -117,6 +117,22 @@ func TestPurgeLeavesNothing(t *testing.T) {
 	}
 }
 
+// TestPurgeAfterLossOfData empties the data directory under a running sandbox.
+func TestPurgeAfterLossOfData(t *testing.T) {
+	d := harness.Start(t)
+	create(t, d)
+	node := nodeOf(t, d)
+	d.Signal(syscall.SIGTERM)
+	_ = os.RemoveAll(d.DataDir()) // a mount point stays
+	cli := expectCLI(t, d.DataDir())
+	cli(1, "down --purge", "up --detach", d.Flags...)
+	_ = os.RemoveAll(d.DataDir())
+	cli(0, "removed", "down --purge --yes", d.Flags...)
+	if left := daemonResources(t, d, node); len(left) > 0 {
+		t.Errorf("left behind: %v", left)
+	}
+}
+
 // TestDetach starts the daemon in the background, checks its status and stops it.
 func TestDetach(t *testing.T) {
 	d := harness.New(t)

@@ -102,7 +102,7 @@ func (dc commands) purge(ctx context.Context, s *settings, wait time.Duration) e
 	if err := dc.stopAndDisable(ctx, s, wait); err != nil {
 		return err
 	}
-	if _, err := os.Stat(s.DataDir); errors.Is(err, os.ErrNotExist) {
+	if maintenance.IsPurged(s.DataDir) {
 		_, _ = fmt.Fprintf(dc.Err, "nothing to remove: %s does not exist\n", s.DataDir)
 		return nil
 	}
@@ -145,8 +145,8 @@ func (dc commands) beforePurge(ctx context.Context, cfg *config.Config, yes, for
 
 // confirmPurge prompts before dir is deleted, unless confirmed is true.
 func (dc commands) confirmPurge(ctx context.Context, dir string, confirmed bool) error {
-	if _, err := os.Stat(dir); confirmed || err != nil {
-		return nil //nolint:nilerr // nothing can be lost, and the purge reports a missing directory
+	if confirmed || maintenance.IsPurged(dir) {
+		return nil // nothing can be lost, and the purge reports a missing directory
 	}
 	return dc.Confirm(ctx, "Kill every sandbox on this host, and delete "+dir+" with its templates, keys and history?")
 }

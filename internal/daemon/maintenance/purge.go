@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"slices"
 
 	"github.com/cloister-dev/cloister/internal/daemon"
 	"github.com/cloister-dev/cloister/internal/daemon/backup"
@@ -33,7 +34,7 @@ func owned() []string {
 // Purge kills every sandbox of the data directory and deletes everything that Cloister owns in it and on the host. It returns ErrConflict
 // while a daemon is running on the directory, or another file system is mounted among Cloister's files.
 func Purge(ctx context.Context, cfg *config.Config, opt daemon.Options) error {
-	if _, err := os.Stat(cfg.DataDir); errors.Is(err, os.ErrNotExist) {
+	if IsPurged(cfg.DataDir) {
 		return nil
 	}
 	host, err := daemon.OpenStopped(ctx, cfg, opt)
@@ -55,12 +56,23 @@ func Purge(ctx context.Context, cfg *config.Config, opt daemon.Options) error {
 	if err != nil {
 		return err
 	}
-	if id != "" {
+	nodes := datadir.StartedNodes(cfg.DataDir)
+	if id != "" && !slices.Contains(nodes, id) {
+		nodes = append(nodes, id)
+	}
+	for _, id := range nodes {
 		if err := host.PurgeNode(ctx, id); err != nil {
 			return err
 		}
+		datadir.ForgetStart(cfg.DataDir, id)
 	}
 	return purgeFiles(ctx, cfg.DataDir, host.Log(), disk)
+}
+
+// IsPurged reports whether a data directory is missing, and has left no node on the host.
+func IsPurged(dataDir string) bool {
+	_, err := os.Stat(dataDir)
+	return errors.Is(err, os.ErrNotExist) && len(datadir.StartedNodes(dataDir)) == 0
 }
 
 // purgeFiles deletes Cloister's files in the data directory. It requires that Cloister's own mounts in the node's directory are gone.

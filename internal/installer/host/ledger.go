@@ -20,6 +20,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/daemon/upgrade"
 	"github.com/cloister-dev/cloister/internal/installer"
 	"github.com/cloister-dev/cloister/internal/lib/durable"
+	"github.com/cloister-dev/cloister/internal/node/guestnet"
 )
 
 // ledger is the file in the data directory that lists the files that the installer created outside it.
@@ -141,6 +142,9 @@ func (w *worker) removeOwn(ctx context.Context) error {
 	if said, err := purge.CombinedOutput(); err != nil {
 		return fmt.Errorf("%w: %s", err, strings.TrimSpace(string(said)))
 	}
+	if err := w.checkNoNode(); err != nil {
+		return err
+	}
 	changed, err := w.removeFiles(made)
 	if err != nil {
 		return err
@@ -153,6 +157,15 @@ func (w *worker) removeOwn(ctx context.Context) error {
 		w.left = append(leftovers(w.cfg.DataDir, installer.BinaryPath), changed...)
 	}
 	return verifyRemoval(w.cfg.DataDir, made)
+}
+
+// checkNoNode fails if a node that the purge does not know, such as one of 0.6 whose data is lost, still has this host's guest addresses.
+func (w *worker) checkNoNode() error {
+	found, _ := guestnet.Conflicts(guestnet.ForGuests, w.cfg.Range(), "") // a host without nftables has no node
+	if i := slices.IndexFunc(found, func(c guestnet.Conflict) bool { return c.Kind == "node" }); i >= 0 && !w.request.Colocated {
+		return fmt.Errorf("not removed: %s, and its guests may still run: run `cloister down --purge` on that node's data directory, or reboot if that is lost", found[i].Text)
+	}
+	return nil
 }
 
 // removeFiles deletes the files in made, those of restores, and what interrupted writes have left. It returns
