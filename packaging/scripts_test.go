@@ -102,8 +102,8 @@ func TestUpAndInstall(t *testing.T) {
 	tr.write("bin/prefetch", "#!/bin/sh\n[ -e old ]\n")
 	tr.write("bin/cloister", "#!/bin/sh\necho cloister $*\n[ ! -e unmounted ] || { mv unmounted old; exit 6; }\n")
 	const withSystemd = `unshare --mount sh -ec 'mount -t tmpfs none /run; mkdir -p /run/systemd/system; "$@"' sh `
-	tr.want(withSystemd+"packaging/up --data-dir '/a b'", 0, `(?s)make lean\n.*cloister up --detach --replace --data-dir /a b\n.*reboot.*make install UP_FLAGS='--data-dir /a b'\n$`)
-	tr.want("touch enabled; "+withSystemd+"packaging/install", 0, `(?s)make lean\n.*cloister up --detach --replace --service\n$`)
+	tr.want(withSystemd+"packaging/up --data-dir '/a b'", 0, `(?s)make lean\n.*cloister up --detach --replace --reload --data-dir /a b\n.*reboot.*make install UP_FLAGS='--data-dir /a b'\n$`)
+	tr.want("touch enabled; "+withSystemd+"packaging/install", 0, `(?s)make lean\n.*cloister up --detach --replace --reload --service\n$`)
 	tr.want("touch unmounted; packaging/up", 0, `(?s)make lean\n.*cloister up.*make build\n.*cloister up`)
 	tr.want("packaging/up 2>&1 | grep -E '^(make|cloister)'", 0, `^make prefetch\nmake sentry\nmake build\ncloister up[^\n]*\n$`)
 	tr.want("chown 4321 .; SUDO_UID=4321 "+withSystemd+"packaging/install", 0, `^cloister up --service\n$`) // as with `sudo make install`

@@ -10,15 +10,15 @@ import (
 	"github.com/cloister-dev/cloister/internal/installer/inventory"
 )
 
-// The steps, in execution order. A server joins before StepService.
+// The steps, in execution order.
 const (
 	StepProgram  = "program"
 	StepBundle   = "bundle"
 	StepPackages = "packages"
 	StepNFS      = "nfs"
 	StepSettings = "settings"
-	StepService  = "service"
 	StepJoin     = "join"
+	StepService  = "service"
 	StepServer   = "server-address"
 	StepStart    = "start"
 	StepRestart  = "restart"
@@ -192,9 +192,8 @@ func steps(role string, f, server *Facts) []string {
 	before := len(out)
 	add(!f.SettingsCurrent, StepSettings)
 	join := f != server && (f.Role != role || f.Removed || server.serves() && !server.lists(f))
-	add(join && role == RoleServer, StepJoin) // after a failed join and a reboot, the service would found a second cluster
+	add(join, StepJoin) // before the service, which would found a second cluster after a reboot
 	add(!f.ServiceCurrent, StepService)
-	add(join && role != RoleServer, StepJoin)
 	restart = restart || len(out) > before
 	add(!join && redirected(f, server), StepServer)
 	add(!f.Running, StepStart)

@@ -36,12 +36,12 @@ func TestMake(t *testing.T) {
 	server.Members = []Member{{ID: "2", Name: "ready"}, {ID: "3", Name: "old"}, {ID: "9", Name: "left", Role: RoleNode, Installed: true}, {ID: "8", Name: "alone", Role: RoleNode}, {ID: "7", Name: "was", Installed: true}}
 	old.Installed = false
 	p := MakePlan(v, map[string]*Facts{
-		"s": server, "second": {}, "fresh": {ServiceCurrent: true}, "ready": member("ready", "2", RoleNode), "old": old, "other": member("was", "7", RoleNode),
+		"s": server, "second": {}, "fresh": {}, "ready": member("ready", "2", RoleNode), "old": old, "other": member("was", "7", RoleNode),
 		"stranger": member("stranger", "5", RoleNode), "own": member("", "", RoleServer), "foreign": {Foreign: "/etc/cloister.yaml"},
 		"bad": {Findings: []preflight.Finding{{Check: "disk", Level: preflight.LevelFail, Detail: "full", Remedy: "free some"}}}, "p": member("p", "6", RoleNode),
 	}, map[string]string{"silent": "nobody answers"})
 	want := map[string]string{
-		"s": "", "second": "program settings join service start", "fresh": "program settings join start", "ready": "", "old": "program restart",
+		"s": "", "second": "program settings join service start", "fresh": "program settings join service start", "ready": "", "old": "program restart",
 		"other": "has joined as was", "stranger": "join restart", "own": "server of another cluster", "foreign": "its own settings in /etc/cloister.yaml",
 		"bad": "disk: full; free some", "silent": "nobody answers", "p": "has joined a cluster as a node, but is listed as a proxy",
 	}

@@ -7,7 +7,9 @@ import (
 	"io"
 	"os"
 	"os/exec"
+	"reflect"
 	"slices"
+	"strings"
 	"time"
 
 	sd "github.com/coreos/go-systemd/v22/daemon"
@@ -121,4 +123,20 @@ func (dc commands) succeed(c *cobra.Command, previous *handover.Predecessor) err
 	}
 	s.keepLast, s.predecessor = true, previous
 	return dc.startForeground(c, s, r, 0)
+}
+
+// tryReload reloads the running daemon if that has the result of a new start: its binary has this path, and its flags are the same.
+func (dc commands) tryReload(ctx context.Context, s *settings) bool {
+	h, held := datadir.HolderOf(s.DataDir)
+	theirs, _ := os.Readlink(fmt.Sprintf("/proc/%d/exe", h.PID)) // empty without a daemon
+	ours, _ := os.Executable()
+	if !held || strings.TrimSuffix(theirs, " (deleted)") != ours || !reflect.DeepEqual(s.start, s.last) {
+		return false
+	}
+	if err := upgrade.Reload(ctx, s.DataDir, upgrade.DefaultTimeout); err != nil {
+		_, _ = fmt.Fprintf(dc.Err, "warning: the daemon needs a restart: %v\n", err)
+		return false
+	}
+	_, _ = fmt.Fprintln(dc.Err, "reloaded the daemon; its sandboxes and open commands continue")
+	return true
 }

@@ -23,7 +23,7 @@ import (
 
 // startFlags are the flags of the commands that start a daemon.
 type startFlags struct {
-	detach, replace bool
+	detach, replace, reload bool
 	// service installs the systemd service, and noService opts out of it.
 	service, noService bool
 	envFile            string
@@ -101,6 +101,9 @@ func (dc commands) start(c *cobra.Command, f *startFlags, s *settings, roles fun
 		if err := dc.checkService(ctx, s); err != nil {
 			return err
 		}
+	}
+	if f.reload && f.detach && !f.service && !f.noService && dc.tryReload(ctx, s) {
+		return nil
 	}
 	if f.replace || f.envFile != "" {
 		if _, err := stop(ctx, s, daemon.StopTimeout(s.Config)); err != nil {

@@ -29,6 +29,7 @@ func (dc commands) upCommand() *cobra.Command {
 	var f startFlags
 	f.registerEnvFile(c)
 	f.registerService(c)
+	c.Flags().BoolVar(&f.reload, "reload", false, "with --detach and --replace: reload a daemon that has this binary's path and the same flags")
 	c = dc.starts(c, &f, func(cfg *config.Config) (daemon.Roles, error) {
 		if cfg.ServerOnly && !c.Flags().Changed("server-only") { // the host's settings decide
 			return daemon.Roles{Server: true, Proxy: cfg.ProxyAddr != ""}, nil

@@ -25,6 +25,13 @@ func TestInstallSurvivesFailures(t *testing.T) {
 	}
 	srv.ok(install+" --dry-run", "srv server nothing is missing", "n1 node nothing is missing")
 
+	const invocation = "systemctl show --value -p InvocationID cloister"
+	before := srv.ok(invocation)
+	srv.Write("/root/more.yaml", light(lab, asYAML)+"max-sandboxes: 77\n")
+	srv.ok(install+" --config more.yaml", "reloading", "The cluster is ready")
+	srv.ok(invocation, before) // a restart would end the open commands
+	srv.ok(install+" --dry-run", "srv server nothing is missing", "n1 node nothing is missing")
+
 	token := tokenFlag.FindStringSubmatch(srv.ok("cloister token create"))[1]
 	stray.ok("cloister join " + srv.Addr.String() + " --detach --token " + token + light(lab, asFlag))
 	stray.PowerOff()

@@ -57,7 +57,7 @@ func TestCommandsActOnTheUnit(t *testing.T) {
 	n1.ok("cloister leave --force", "disabled cloister.service")
 	n1.unit("inactive disabled")
 	n1.fails("test -e /srv/data/identity -o -e /srv/data/server")
-	srv.ok(install, "n1 node service, join, start", "The cluster is ready")
+	srv.ok(install, "n1 node join, service, start", "The cluster is ready")
 	srv.ok("cloister down --purge --force", "disabled cloister.service", "`cloister reset` also deletes")
 	srv.unit("inactive disabled")
 	for _, h := range []host{srv, n1} {

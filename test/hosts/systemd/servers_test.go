@@ -149,7 +149,7 @@ func TestInstallGrowsReleasedCluster(t *testing.T) {
 	s1.lead()
 	n1.Write("/root/all.yaml", light(lab, asYAML)+"max-sandboxes: 77\n")
 	out := n1.ok(install+" --config all.yaml", threeServers)
-	checkOrder(t, out, "restarting|synchronizing", "s2,s2,s3,s3,s1,s1,n1")
+	checkOrder(t, out, "reloading|restarting|synchronizing", "s2,s2,s3,s3,s1,s1,n1")
 
 	s1.ok("cloister node cordon s2; cloister node cordon n1; cloister volume create data; cloister node uncordon s2; cloister node uncordon n1")
 	s3.PowerOff()
