@@ -127,11 +127,13 @@ type daemon struct {
 	commandsDeadline atomic.Pointer[time.Time]
 	// hostStops is set if the daemon stops because its host does.
 	hostStops atomic.Bool
-	metrics   *prometheus.Registry
-	lock      *datadir.Lock
-	disk      *pressure.Disk // nil without a node
-	systemd   systemdNotifier
-	binaries  guestBinaries
+	// stopsFirst is set if a transient unit stops the daemon at a shutdown.
+	stopsFirst atomic.Bool
+	metrics    *prometheus.Registry
+	lock       *datadir.Lock
+	disk       *pressure.Disk // nil without a node
+	systemd    systemdNotifier
+	binaries   guestBinaries
 	// envKeyMu serializes the creation of the key of `cloister env`.
 	envKeyMu sync.Mutex
 
@@ -415,7 +417,7 @@ func (d *daemon) startLoops(ctx context.Context, loops *errgroup.Group) error {
 		if err := d.node.start(ctx, loops); err != nil {
 			return err
 		}
-		d.shutdownWatch(ctx).Store(d.cfg.DataDir) // the recovery has used the previous value
+		d.watchShutdown(ctx) // the recovery has used the previous value
 		loops.Go(func() error { return d.maintainDisk(ctx, d.node.journal) })
 	}
 	if d.member != nil {

@@ -15,7 +15,7 @@ import (
 
 // saveIfHostStops saves the node's sandboxes and shuts down its VMs if the daemon is stopping because its host is.
 //
-// The daemon asks systemd instead of relying on a unit of its own. That covers the units of earlier releases and of operators too.
+// The daemon asks systemd instead of relying on how a unit stops it. That covers the units of earlier releases and of operators too.
 func (d *daemon) saveIfHostStops(ctx context.Context) {
 	if d.node == nil || d.cfg.ShutdownDeadline == 0 || d.hostStops.Load() {
 		return
@@ -36,12 +36,23 @@ func (d *daemon) saveIfHostStops(ctx context.Context) {
 	d.node.agent.SaveForShutdown(ctx, rebooting)
 }
 
+// watchShutdown makes sure that a daemon without a service also saves its guests at a shutdown, and records the result.
+func (d *daemon) watchShutdown(ctx context.Context) {
+	if systemd.Available() && d.shutdownWatch(ctx) == datadir.WatchNoService {
+		err := systemd.StopFirst(ctx, d.cfg.ShutdownDeadline+StopTimeout(d.cfg))
+		if d.stopsFirst.Store(err == nil); err != nil {
+			d.log.WarnContext(ctx, "a shutdown of the host will not save the sandboxes", slog.Any("err", err))
+		}
+	}
+	d.shutdownWatch(ctx).Store(d.cfg.DataDir)
+}
+
 // shutdownWatch returns what this process does when its host shuts down.
 func (d *daemon) shutdownWatch(ctx context.Context) datadir.Watch {
 	switch {
 	case d.cfg.ShutdownDeadline == 0:
 		return datadir.WatchDisabled
-	case d.inPod && systemd.Available(), d.predecessor != nil && d.predecessor.InUnit, systemd.Of(ctx, os.Getpid()) != "":
+	case d.stopsFirst.Load(), d.inPod && systemd.Available(), d.predecessor != nil && d.predecessor.InUnit, systemd.Of(ctx, os.Getpid()) != "":
 		return datadir.WatchActive
 	}
 	return datadir.WatchNoService

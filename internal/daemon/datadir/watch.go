@@ -38,7 +38,7 @@ func (w Watch) Store(dir string) {
 // RebootReason returns why a reboot has lost a sandbox, or "" if the host cannot have shut down cleanly.
 func (w Watch) RebootReason() string {
 	return map[Watch]string{
-		WatchNoService: "its host restarted, and only a daemon that runs as a service saves sandboxes at a shutdown",
+		WatchNoService: "its host restarted, and the daemon was not notified of the shutdown by systemd",
 		WatchDisabled:  "its host restarted, and shutdown-deadline is 0",
 		WatchStopped:   "its host restarted while the daemon was stopped; `cloister down --save` saves sandboxes first",
 		WatchSaving:    "its host was shut down before the sandbox could be saved",

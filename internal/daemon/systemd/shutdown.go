@@ -2,7 +2,13 @@ package systemd
 
 import (
 	"context"
+	"errors"
+	"fmt"
+	"os"
 	"os/exec"
+	"path"
+	"slices"
+	"strconv"
 	"strings"
 	"time"
 )
@@ -50,4 +56,35 @@ func readShutdown(jobs string) (stopping, rebooting bool) {
 		}
 	}
 	return stopping, stopping && rebooting
+}
+
+// StopFirst has systemd send SIGTERM to this process at a shutdown, and wait up to timeout for its exit. Only then does systemd stop the
+// session or unit that has started the process, the network and the remote file systems. A transient unit does that, and ends with the process.
+func StopFirst(ctx context.Context, timeout time.Duration) error {
+	if first, _ := os.ReadFile("/proc/1/comm"); string(first) != "systemd\n" { // it would signal another process with this ID
+		return errors.New("systemd runs in another PID namespace")
+	}
+	pid := strconv.Itoa(os.Getpid())
+	unit, wait := Unit("cloister-shutdown-"+pid+".service"), "tail --follow --pid="+pid+" /dev/null"
+	if unit.Active(ctx) {
+		return nil
+	}
+	cgroups, _ := os.ReadFile("/proc/self/cgroup") // without cgroups there are no units
+	after := append(unitsIn(string(cgroups)), "network-online.target", "remote-fs.target", "cloister-nfs.service")
+	//nolint:gosec // constants, and the names of units
+	out, err := exec.CommandContext(ctx, "systemd-run", "--quiet", "--collect", "--no-block", "--unit="+string(unit),
+		"--description=Save Cloister's sandboxes at a shutdown", "--property=After="+strings.Join(after, " "),
+		fmt.Sprintf("--property=TimeoutStopSec=%.0f", timeout.Seconds()),
+		`--property=ExecStop=/bin/sh -c 'test -z "$MAINPID" || { kill `+pid+"; "+wait+"; }'", // MAINPID is unset once the process has exited
+		"/bin/sh", "-c", "exec "+wait).CombinedOutput()
+	if err != nil {
+		return fmt.Errorf("start %s: %w: %s", unit, err, strings.TrimSpace(string(out)))
+	}
+	return nil
+}
+
+// unitsIn returns the services and scopes in the content of /proc/PID/cgroup.
+func unitsIn(cgroups string) []string {
+	names := strings.FieldsFunc(cgroups, func(r rune) bool { return r == '/' || r == '\n' })
+	return slices.DeleteFunc(names, func(name string) bool { return path.Ext(name) != ".service" && path.Ext(name) != ".scope" })
 }

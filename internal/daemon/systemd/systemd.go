@@ -1,6 +1,6 @@
 // Package systemd controls the systemd units that run Cloister on this host.
 //
-// It calls systemctl and journalctl, and has no state.
+// It calls systemctl, systemd-run and journalctl, and has no state.
 package systemd
 
 import (

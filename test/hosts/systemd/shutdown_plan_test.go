@@ -73,8 +73,8 @@ func TestStopBeforeReboot(t *testing.T) {
 	h.awaitWork(id)
 
 	h.ok("cloister down", "1 running sandbox", "down --save")
-	h.ok("cloister up --detach --no-service", "up --service")
-	h.ok("cloister doctor || :", "warn shutdown")
+	h.ok("cloister up --detach --no-service")
+	h.fails("cloister doctor | grep 'warn *shutdown'")
 	h.ok("cloister down; cloister down --save", "saved 1 sandbox")
 	h.Shutdown("reboot")
 	h.Boot()
@@ -86,6 +86,25 @@ func TestStopBeforeReboot(t *testing.T) {
 	h.Boot()
 	h.ok("cd /proc/sys/kernel/random; cat uuid >/run/boot_id; mount --bind /run/boot_id boot_id") // the test hosts share a kernel
 	h.ok("cloister up --detach; cloister sandbox show "+id, "restarted while the daemon was stopped")
+}
+
+// TestRebootWithoutAService starts the daemon in a scope, as a login session does: detached and reloaded, and then in the foreground.
+func TestRebootWithoutAService(t *testing.T) {
+	lab := harness.NewLab(t)
+	h := newHost(t, lab, "laptop")
+	up := "systemd-run --scope cloister up --try-sandbox=false" + light(lab, asFlag)
+	h.ok(up + " --detach")
+	id := h.startWork("")
+	h.ok(up+" --detach --replace --reload", "reloaded")
+	for range 2 {
+		h.Shutdown("reboot")
+		h.Boot()
+		h.fails("cloister status") // nothing has started it
+		h.ok(up + " >log 2>&1 &")
+		h.awaitWork(id)
+	}
+	h.ok("cloister down --purge --yes")
+	h.await("systemctl list-units --all 'cloister*'", "0 loaded units")
 }
 
 // TestStartUpdatesUnit covers each way to upgrade, because all end with a start of the new binary.
