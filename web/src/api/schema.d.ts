@@ -4027,7 +4027,7 @@ export interface components {
         /** @description Something other than a sandbox's own work that may have changed its result. */
         Disturbance: {
             /** @enum {string} */
-            kind: "out_of_memory" | "disk_full" | "starved" | "throttled" | "denied" | "frozen" | "lost" | "expired" | "disconnected";
+            kind: "out_of_memory" | "disk_full" | "starved" | "throttled" | "denied" | "frozen" | "lost" | "expired" | "disconnected" | "damaged" | "dropped";
             message: string;
         };
         /** @description The progress of a drain. */
@@ -5099,7 +5099,7 @@ export interface components {
             auto_pause_kind?: "memory" | "files";
             /** @description A request resumes it while it is paused. */
             auto_resume?: boolean;
-            /** @description Why it does not execute: request, timeout, quota, workshop, out_of_memory, shutdown, evacuation, move, restart, recovery, low_memory, low_disk, crash, host_failure, node_down or node_removed. Later versions may add values. */
+            /** @description Why it does not execute: request, timeout, quota, workshop, out_of_memory, shutdown, evacuation, move, restart, recovery, low_memory, low_disk, crash, host_failure, damaged, node_down or node_removed. Later versions may add values. */
             cause?: string;
             /** @description Its checkpoint has failed a verification. */
             damaged?: boolean;
