@@ -116,7 +116,7 @@ type CreateVMRequest struct {
 	UserData string `json:"user_data,omitempty"`
 	// Metadata accepts the keys cloister.dev/node-selector, node-affinity, tolerations and sticky-key, as for a sandbox.
 	Metadata map[string]string `json:"metadata,omitempty"`
-	// Egress are the outbound rules. The default is internet access.
+	// Egress are the outbound rules. The default is those of a saved image, or else internet access, which empty lists also select.
 	Egress *EgressLists `json:"egress,omitempty"`
 	// ISOs names up to two images for the CD drives. The VM boots from the first while its disk is not bootable.
 	ISOs []string `json:"isos,omitempty"`

@@ -1,7 +1,9 @@
 package api_test
 
 import (
+	"fmt"
 	"testing"
+	"testing/synctest"
 
 	"github.com/cloister-dev/cloister/client"
 )
@@ -30,4 +32,23 @@ func TestSnapshotRetainsOutboundRules(t *testing.T) {
 			}
 		}
 	}
+}
+
+func TestSavedImageRetainsOutboundRules(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := newVMCluster(t, nil)
+		c, rules := &caller{handler: cluster.Handler(), key: cluster.Key(t)}, allowOnly("a.test")
+		create := func(want, name, image, egress string) {
+			t.Helper()
+			c.wantRules(t, want, "POST /v1/vms", fmt.Sprintf(`{"name":%q,"image":%q,"off":true,"no_password":true%s}`, name, image, egress))
+		}
+		c.addImage(t, "disk")
+		create(rules, "source", "disk", `,"egress":`+rules)
+		c.wantRules(t, rules, "POST /v1/vms/source/duplicate", `{"name":"copy"}`)
+		c.ok(t, "POST", "/v1/images", `{"name":"saved","vm":"source"}`)
+		synctest.Wait()
+		create(rules, "heir", "saved", "")
+		create(allowOnly("b.test"), "own", "saved", `,"egress":`+allowOnly("b.test"))
+		create("", "open", "saved", `,"egress":{}`)
+	})
 }

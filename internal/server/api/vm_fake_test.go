@@ -3,6 +3,7 @@ package api_test
 import (
 	"context"
 	"encoding/json"
+	"io"
 	"maps"
 	"net/http"
 	"slices"
@@ -90,6 +91,8 @@ func (n *vmNode) RoundTrip(r *http.Request) (*http.Response, error) {
 			return nil, err
 		}
 		n.update(string(c.VM.ID), func(m *vmv1.Machine) { proto.Merge(m, wire.VMToWire(&c.VM)) })
+	case strings.HasSuffix(r.URL.Path, "/disk") && r.URL.Query().Has("image"):
+		return &http.Response{StatusCode: http.StatusOK, Body: io.NopCloser(strings.NewReader(strings.Repeat("d", 1024)))}, nil
 	case strings.HasSuffix(r.URL.Path, "/export"), strings.HasPrefix(r.URL.Path, "/vms/images/"):
 	default:
 		return silentNode{}.RoundTrip(r)

@@ -56,8 +56,10 @@ type Request struct {
 	Placement string
 	// Ports controls external access to the VM's ports.
 	Ports types.Ports
-	// Egress are the outbound rules; nil for internet access, up to the project's ceiling.
+	// Egress are the outbound rules. nil selects those of a saved image, or else internet access, up to the project's ceiling.
 	Egress *types.EgressRules
+	// AsksForInternet makes a nil Egress replace the image's rules too.
+	AsksForInternet bool
 	// Metadata may contain scheduling constraints and a network, under the same keys as for a sandbox.
 	Metadata map[string]string
 	// Reserve names a reservation in the project's quota.
@@ -117,6 +119,9 @@ func (vs *Manager) newRecord(ctx context.Context, req *Request) (types.VM, error
 		return types.VM{}, err
 	}
 	v.Egress, err = vs.cluster.Ceilings.Of(v.Project).Admit(req.Egress, false)
+	if req.Egress == nil && !req.AsksForInternet {
+		v.Egress = image.Egress // provision narrows it
+	}
 	return v, cmp.Or(err, checkSize(&v, &image))
 }
 

@@ -3769,7 +3769,7 @@ export interface components {
              * @description Default: 10 GiB, or more if the image needs it.
              */
             disk_bytes?: number;
-            /** @description The outbound rules. The default is internet access. */
+            /** @description The outbound rules. The default is those of a saved image, or else internet access, which empty lists also select. */
             egress?: components["schemas"]["EgressLists"];
             /** @description bios, uefi, or uefi-secure for Secure Boot. */
             firmware?: string;

@@ -287,7 +287,7 @@ CreateVM:
   placement:
     description: "How to choose the node. spread picks the least loaded one. sticky keeps VMs with the same cloister.dev/sticky-key, or else of the same project, together. Default: the scheduler's strategy."
     enum: [spread, binpack, round_robin, sticky]
-  egress: The outbound rules. The default is internet access.
+  egress: The outbound rules. The default is those of a saved image, or else internet access, which empty lists also select.
   firmware: bios, uefi, or uefi-secure for Secure Boot.
   devices: virtio, or compatible for devices that Windows has drivers for.
   tpm: Whether the VM has a TPM 2.0.

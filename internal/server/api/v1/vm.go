@@ -142,7 +142,7 @@ func (h *vmHandler) create(w http.ResponseWriter, r *http.Request) error {
 		First: first, ISOs: body.ISOs, Hardware: types.VMHardware{Firmware: types.Firmware(body.Firmware), Devices: types.DeviceProfile(body.Devices), TPM: body.TPM},
 		Name: body.Name, Image: body.Image, CPUs: body.CPUs, MemoryBytes: body.MemoryBytes, DiskBytes: body.DiskBytes, Node: body.Node, AutoStart: body.AutoStart,
 		Off: body.Off, Placement: body.Placement, Metadata: body.Metadata, By: httpio.CallerOf(r).Key(),
-		Ports: types.Ports{Closed: body.ClosedPorts}, Egress: rules,
+		Ports: types.Ports{Closed: body.ClosedPorts}, Egress: rules, AsksForInternet: body.Egress != nil,
 	})
 	if err != nil {
 		return err

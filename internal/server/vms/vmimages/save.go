@@ -16,9 +16,9 @@ type Disk struct {
 	Open, OpenGeneralized func(context.Context) (io.ReadCloser, error)
 }
 
-// save starts copying a VM's disk to an image. VMs from that image default to the same hardware.
+// save starts copying a VM's disk to an image. VMs from that image default to the same hardware and outbound rules.
 func (im *Manager) save(ctx context.Context, out *types.DiskImage, disk *Disk) (Image, error) {
-	out.Hardware, out.Keyboard = disk.VM.Hardware, disk.VM.Keyboard
+	out.Hardware, out.Keyboard, out.Egress = disk.VM.Hardware, disk.VM.Keyboard, disk.VM.Egress
 	out.Hardware.Firmware, out.Hardware.Discs = cmp.Or(out.Hardware.Firmware, types.FirmwareBIOS), nil
 	write := func(ctx context.Context, _ *job, to io.Writer) error {
 		from, err := disk.OpenGeneralized(ctx)
