@@ -3,8 +3,8 @@ package recipe
 // ServicesVariable is the template variable that selects whether its builds start services.
 const ServicesVariable = "CLOISTER_SERVICES"
 
-// StartOnBootVariable is the variable of a template or a create request that, if it is "on", makes every engine run the start command when
-// the sandbox boots from its files.
+// StartOnBootVariable is the variable of a template or a create request that selects whether a sandbox runs the start command when it
+// boots from its files: "on" or "off". The default is on, except for builds before 0.7.
 const StartOnBootVariable = "CLOISTER_START_ON_BOOT"
 
 // InitVariable is the variable of the guest agent that makes it hand PID 1 to systemd.

@@ -127,13 +127,27 @@ func TestContainerBootsTheImageOfAMemoryTemplate(t *testing.T) {
 	if s := msg.GetGuest().GetStartup(); msg.GetCheckpointId() != "" || s.GetCommand() != "serve" || s.GetReady() != "ready" || s.GetGuest().GetUser() != "www" {
 		t.Errorf("container: got %v, want the image and the commands", msg)
 	}
-	for i, optIn := range []string{"", "on"} {
-		req.Env = map[string]string{recipe.StartOnBootVariable: optIn}
-		servertest.MustCreate(t, c.Cluster, req)
-		if msg := c.Node.Created()[i]; msg.GetCheckpointId() != b.ID || (msg.GetGuest().GetStartup() != nil) != (optIn == "on") {
-			t.Errorf("gVisor with the opt-in %q: got %v", optIn, msg)
+	want := func(build string, starts map[string]bool) {
+		t.Helper()
+		for value, want := range starts {
+			req.Env = map[string]string{recipe.StartOnBootVariable: value}
+			servertest.MustCreate(t, c.Cluster, req)
+			if msg := c.Node.Created()[len(c.Node.Created())-1]; msg.GetCheckpointId() != b.ID || (msg.GetGuest().GetStartup() != nil) != want {
+				t.Errorf("gVisor with %s and the value %q: got %v", build, value, msg)
+			}
 		}
 	}
+	want("a new build", map[string]bool{"": true, "on": true, "off": false})
+	app, _, err := c.Templates.Resolve(t.Context(), "app")
+	if err == nil {
+		_, err = c.Records.UpdateTemplate(t.Context(), app.ID, func(t *types.Template) error { t.Builds[0].StartsOnBoot = false; return nil })
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	c.Restart(t, nil)
+	c.Join(t, c.Node)
+	want("a build of 0.6", map[string]bool{"": false, "on": true, "off": false})
 }
 
 func TestContainerSavesOnlyFiles(t *testing.T) {

@@ -50,11 +50,12 @@ func bootsForGPUs(t *types.Template, b *types.Build, size types.Resources) bool 
 }
 
 // guestOf returns the settings of a new sandbox. They include the template's start command if the sandbox gets no running one from the
-// build's checkpoint, or has opted in to it.
+// build's checkpoint, or runs it whenever it boots from its files.
 func guestOf(b *types.Build, engine types.Engine, env map[string]string, boots bool) types.GuestSettings {
 	g := b.Guest
-	optedIn := cmp.Or(env[recipe.StartOnBootVariable], g.Env[recipe.StartOnBootVariable]) == "on"
-	if b.StartCommand+b.ReadyCommand != "" && (b.Engine != engine || !engine.SavesMemory() || boots || optedIn) {
+	setting := cmp.Or(env[recipe.StartOnBootVariable], g.Env[recipe.StartOnBootVariable])
+	onBoot := setting == "on" || b.StartsOnBoot && setting != "off"
+	if b.StartCommand+b.ReadyCommand != "" && (b.Engine != engine || !engine.SavesMemory() || boots || onBoot) {
 		g.Startup = &types.Startup{Command: b.StartCommand, Ready: b.ReadyCommand, Guest: *cmp.Or(b.StartGuest, &b.Guest)}
 	}
 	return g

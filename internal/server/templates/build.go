@@ -457,7 +457,7 @@ func (c *Manager) markStarted(ctx context.Context, id types.TemplateID, next *ta
 				return errdefs.Conflictf("build %s is %s; request a new build", b.ID, b.State)
 			}
 			b.State, b.Sources, b.Origin, b.OnlyFor = types.BuildBuilding, msg.GetSources(), next.origin, next.onlyFor
-			b.DefaultMode = next.defaultMode
+			b.DefaultMode, b.StartsOnBoot = next.defaultMode, msg.GetStartCommand() != ""
 			b.StartCommand, b.ReadyCommand = msg.GetStartCommand(), msg.GetReadyCommand()
 			if msg.GetStartGuest() != nil {
 				g := wire.GuestFromWire(msg.GetStartGuest())
