@@ -68,7 +68,7 @@ func usageRetention() map[time.Duration]time.Duration {
 // AddUsage adds each sample to the daily and the short bucket that contain its Since, and returns once that is durable. Errors: those of
 // Append.
 func (h *History) AddUsage(ctx context.Context, news types.UsageBatch) error {
-	if len(news.Usage)+len(news.Runs) == 0 {
+	if len(news.Usage)+len(news.Runs)+len(news.Renamed) == 0 {
 		return nil
 	}
 	return h.enqueue(ctx, &batch{usage: news, result: make(chan error, 1)})
@@ -110,6 +110,11 @@ func insertUsage(ctx context.Context, tx *sql.Tx, news types.UsageBatch) error {
 			if err != nil {
 				return fmt.Errorf("add usage: %w", err)
 			}
+		}
+	}
+	for from, to := range news.Renamed {
+		if _, err := tx.ExecContext(ctx, "UPDATE OR IGNORE usage SET project = ? WHERE project = ?", string(to), string(from)); err != nil {
+			return fmt.Errorf("rename the usage of project %s: %w", from, err)
 		}
 	}
 	return nil

@@ -58,3 +58,24 @@ func TestUsage(t *testing.T) {
 		t.Errorf("after a year: %d daily buckets, want 0", len(days))
 	}
 }
+
+func TestRenamedUsage(t *testing.T) {
+	h := open(t, Config{})
+	start(t, h)
+	day := time.Now().UTC().Truncate(types.UsageDay)
+	for _, batch := range []types.UsageBatch{
+		{Usage: []types.Usage{{Project: "course", Since: day, Made: 2}}},
+		{Renamed: map[types.Project]types.Project{"course": "old"}},
+		{Usage: []types.Usage{{Project: "course", Since: day, Made: 1}}},
+	} {
+		if err := h.AddUsage(t.Context(), batch); err != nil {
+			t.Fatal(err)
+		}
+	}
+	for span := range usageRetention() {
+		got, err := h.Usage(t.Context(), types.UsageQuery{Span: span, Since: day, Until: day.Add(time.Hour), Limit: 10})
+		if diff := cmp.Diff([]types.Usage{{Project: "course", Since: day, Made: 1}, {Project: "old", Since: day, Made: 2}}, got); diff != "" || err != nil {
+			t.Error(diff, err)
+		}
+	}
+}

@@ -282,3 +282,33 @@ func TestNameThatIsAnotherProjectsID(t *testing.T) {
 		}
 	}
 }
+
+func TestNewProjectInheritsNoUsage(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := servertest.NewRunningCluster(t)
+		course := types.InProject(t.Context(), "course")
+		check := func(_ any, err error) {
+			t.Helper()
+			if err != nil {
+				t.Fatal(err)
+			}
+		}
+		made := func(ctx context.Context) (n int64) {
+			check(nil, c.Projects.FlushUsage(ctx))
+			all, err := c.Projects.Usage(ctx, types.UsageDay, time.Time{}, time.Now().Add(time.Hour))
+			check(nil, err)
+			for _, u := range all {
+				n += u.Made
+			}
+			return n
+		}
+		for round := range int64(3) {
+			check(c.Projects.Create(t.Context(), "course", "", ""))
+			if own, all := made(course), made(t.Context()); own != 0 || all != round {
+				t.Errorf("after %d deletions, the project has %d creates, and the cluster %d", round, own, all)
+			}
+			box, err := c.Sandboxes.Create(course, servertest.MinuteRequest())
+			check(nil, errors.Join(err, c.Sandboxes.Kill(course, box.ID), c.Projects.Delete(t.Context(), "course")))
+		}
+	})
+}

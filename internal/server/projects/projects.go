@@ -106,7 +106,7 @@ func (ps *Manager) Create(ctx context.Context, name, description, by string) (Pr
 	ps.changing.Lock()
 	defer ps.changing.Unlock()
 	if err = ps.Check(ctx, p); errors.Is(err, errdefs.ErrNotFound) { // first, so that a crash leaves no project without them
-		err = ps.storeDefaults(ctx, p, initialDefaults())
+		err = errors.Join(ps.retireUsage(ctx, p, made.CreatedAt), ps.storeDefaults(ctx, p, initialDefaults()))
 	}
 	if err != nil {
 		return Project{}, err

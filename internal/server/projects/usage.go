@@ -93,6 +93,21 @@ func (ps *Manager) FlushUsage(ctx context.Context) error {
 	return nil
 }
 
+// retireUsage frees a name for a new project. The usage of a deleted project with that name moves to one that no project can have.
+func (ps *Manager) retireUsage(ctx context.Context, p types.Project, now time.Time) error {
+	if ps.usage == nil {
+		return nil
+	}
+	if err := ps.FlushUsage(ctx); err != nil {
+		return err
+	}
+	retired := types.Project(fmt.Sprintf("%s~%d", p, now.UnixMilli()))
+	if err := ps.usage.AddUsage(ctx, types.UsageBatch{Renamed: map[types.Project]types.Project{p: retired}}); err != nil {
+		return fmt.Errorf("separate the usage of an earlier project %s: %w", p, err)
+	}
+	return nil
+}
+
 // batches divides a sample into batches. Each has the CPU time of exactly its own runs, so a crash between two counts nothing twice.
 func batches(reserved []types.Usage, changes []cputime.Change, since time.Time) (out []types.UsageBatch) {
 	const size = types.MaxUsageItems / 2

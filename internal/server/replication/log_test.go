@@ -326,3 +326,12 @@ func TestReportsShareACommit(t *testing.T) {
 		}
 	})
 }
+
+func TestRenamedUsageIsReplicated(t *testing.T) {
+	log := &memoryLog{}
+	w, _ := newServer(t, log, nil).lead(t)
+	must(t, w.AddUsage(t.Context(), types.UsageBatch{Renamed: map[types.Project]types.Project{"course": "old"}}))
+	if e, err := decode(log.entries[len(log.entries)-1]); err != nil || e.Usage.Renamed["course"] != "old" {
+		t.Errorf("the last entry is %+v, %v", e, err)
+	}
+}

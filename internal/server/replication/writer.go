@@ -202,6 +202,9 @@ func (w *Writer) commit(ctx context.Context, batch []*request) error {
 	for _, r := range batch {
 		e.Events = append(e.Events, r.events...)
 		e.Usage.Usage, e.Usage.Runs = append(e.Usage.Usage, r.usage.Usage...), append(e.Usage.Runs, r.usage.Runs...)
+		if r.usage.Renamed != nil { // a request with usage fills the batch, so there is no other
+			e.Usage.Renamed = r.usage.Renamed
+		}
 	}
 	for more := true; more; e = (entry{}) {
 		var err error
@@ -218,7 +221,7 @@ func (w *Writer) commit(ctx context.Context, batch []*request) error {
 }
 
 func (w *Writer) append(ctx context.Context, e *entry) error {
-	if len(e.Events)+len(e.Audit)+len(e.Usage.Usage)+len(e.Usage.Runs) == 0 {
+	if len(e.Events)+len(e.Audit)+len(e.Usage.Usage)+len(e.Usage.Runs)+len(e.Usage.Renamed) == 0 {
 		return nil
 	}
 	data, err := json.Marshal(e)

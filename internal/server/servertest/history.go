@@ -70,6 +70,11 @@ func (h *History) AddUsage(_ context.Context, news types.UsageBatch) error {
 	if h.failing != nil {
 		return h.failing
 	}
+	for i, u := range h.usage {
+		if name, ok := news.Renamed[u.Project]; ok {
+			h.usage[i].Project = name
+		}
+	}
 	h.usage, h.runs = append(h.usage, news.Usage...), append(h.runs, news.Runs...)
 	return nil
 }
