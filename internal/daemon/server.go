@@ -211,6 +211,7 @@ func (d *daemon) limits() cluster.Limits {
 		AllowInsecure:     d.cfg.AllowInsecureSandboxes,
 		DefaultEngine:     d.cfg.DefaultEngine,
 		RequireKVM:        d.cfg.RequireKVM,
+		ShareEmulation:    d.cfg.SharesEmulation(),
 	}
 }
 

@@ -129,9 +129,10 @@ func smallPool(tb testing.TB) []string {
 }
 
 // daemonEnviron disables resident guests, so that every resume tests a checkpoint, the slow second build of base, and the second copy of
-// each template, so that a test decides which nodes have an image. A flag would stop version 0.1.
+// each template, so that a test decides which nodes have an image. It lets projects share a node without KVM.
+// A flag would stop version 0.1.
 func daemonEnviron() []string {
-	return append([]string{"CLOISTER_STANDING_GUESTS=0", "CLOISTER_BASE_TOOLS=false", "CLOISTER_TEMPLATE_PLACEMENT=on_demand"}, os.Environ()...)
+	return append([]string{"CLOISTER_STANDING_GUESTS=0", "CLOISTER_BASE_TOOLS=false", "CLOISTER_TEMPLATE_PLACEMENT=on_demand", "CLOISTER_REQUIRE_KVM=false"}, os.Environ()...)
 }
 
 // cacheDir returns a directory that outlives the tests, so that distribution packages are downloaded only once.

@@ -125,7 +125,7 @@ type Config struct {
 	AllowInsecureSandboxes bool `name:"allow-insecure-sandboxes" help:"for old clients that send no access token: POST /sandboxes without secure: true creates a sandbox in which anyone who knows its ID can run commands, as in version 0.1 (roles with a server only)"`
 
 	DefaultEngine     string   `name:"default-engine" help:"engine of the sandboxes whose request, template and project select none: gvisor, qemu or container; only the server's value applies"`
-	RequireKVM        bool     `name:"require-kvm" help:"start no VM and no sandbox of the qemu engine on a node without KVM, where emulation is slow and is no security boundary; only the server's value applies"`
+	RequireKVM        bool     `name:"require-kvm" help:"start no VM and no sandbox of the qemu engine on a node without KVM, where emulation is slow and is no security boundary; unless it is set to false explicitly, a node that several projects share starts none either; only the server's value applies"`
 	ContainerProjects []string `name:"container-projects" help:"trusted projects that may use the container engine on this node, which then serves no other project; empty disables the engine"`
 	ContainerOnServer bool     `name:"container-on-server" help:"allow container-projects on a server or a launched host, where an escape from a container compromises the whole cluster"`
 
@@ -205,7 +205,12 @@ type Config struct {
 	secretFiles []string
 	// overlaySet means that the operator has set OverlayRange.
 	overlaySet bool
+	// kvmSet means that the operator has set RequireKVM.
+	kvmSet bool
 }
+
+// SharesEmulation reports whether the operator allows emulated guests on nodes that several projects share.
+func (c *Config) SharesEmulation() bool { return c.kvmSet && !c.RequireKVM }
 
 // The values of Storage.
 const (

@@ -264,3 +264,13 @@ func TestDomainIsCanonical(t *testing.T) {
 		}
 	}
 }
+
+func TestOnlyAnExplicitRequireKVMSharesEmulation(t *testing.T) {
+	for env, want := range map[string]bool{
+		"OTHER=1": false, "CLOISTER_REQUIRE_KVM=true": false, "CLOISTER_REQUIRE_KVM=false": true, "CLOISTER_CONFIG=" + write(t, "require-kvm: false\n"): true,
+	} {
+		if c, err := load(t, []string{env}); err != nil || c.SharesEmulation() != want {
+			t.Errorf("%s: %v; want %t", env, err, want)
+		}
+	}
+}

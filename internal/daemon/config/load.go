@@ -67,7 +67,7 @@ func Load(flags *pflag.FlagSet, environ []string) (*Config, error) {
 	if rank := ranks(flags, env); rank("backup-passphrase") <= rank("backup-passphrase-file") {
 		c.passphraseFile = set.Lookup("backup-passphrase-file").Value.String()
 	}
-	c.overlaySet = c.OverlayRange != ""
+	c.overlaySet, c.kvmSet = c.OverlayRange != "", set.Changed("require-kvm")
 	c.LoadOverlay()
 	c.derive()
 	if err := c.validate(); err != nil {
@@ -87,6 +87,7 @@ func values(f *pflag.Flag) []string {
 // assign sets a setting. from names the source of the value, for errors.
 func assign(f *pflag.Flag, from string, to []string) error {
 	var err error
+	f.Changed = true
 	if list, ok := f.Value.(pflag.SliceValue); ok {
 		if len(to) == 1 {
 			to = splitList(to[0])

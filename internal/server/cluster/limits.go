@@ -54,6 +54,8 @@ type Limits struct {
 	DefaultEngine string
 	// RequireKVM means that no guest starts in an emulated VM.
 	RequireKVM bool
+	// ShareEmulation lets emulated guests start on a node that several projects share.
+	ShareEmulation bool
 	// Standalone means that this is a node's standalone control plane. It leaves ended and moved sandboxes to the server.
 	Standalone bool
 }

@@ -6,6 +6,7 @@ import (
 	"math/rand/v2"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
@@ -144,6 +145,8 @@ type NodeTable struct {
 	routes *RouteLog // notified of changes to node routes
 	// roomChanged is called under mu when capacity may have become free.
 	roomChanged func()
+	// shared means that the cluster has several projects. It changes under mu.
+	shared atomic.Bool
 
 	mu sync.Mutex
 	// policy is the active policy. It equals configured, unless stored is set because the API overrode it.
@@ -244,7 +247,7 @@ func (f *NodeTable) refresh(id types.NodeID, images map[string]struct{}) {
 	} else {
 		f.updateHolders(id, f.views[i].Images, images)
 	}
-	engines, missing := f.limits.usableEngines(&m.record)
+	engines, missing := f.usableEngines(&m.record)
 	allocated, sandboxes := m.expected()
 	f.views[i] = scheduler.Node{
 		ID: id, Name: m.record.Name, State: m.state, Cordoned: m.cordoned(), Labels: m.labels, Taints: m.settings.Taints,

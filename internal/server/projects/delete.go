@@ -2,6 +2,7 @@ package projects
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"strings"
 
@@ -32,7 +33,8 @@ func (ps *Manager) Delete(ctx context.Context, name string) error {
 	}
 	ps.cluster.Quotas.Set(p, types.Quota{})
 	ps.cluster.Emit(ctx, cluster.Event{Type: "project_deleted", Message: fmt.Sprintf("project %s deleted", p), Fields: map[string]string{"name": p.String()}})
-	return ps.storeDefaults(context.WithoutCancel(ctx), p, types.SandboxDefaults{})
+	ctx = context.WithoutCancel(ctx)
+	return errors.Join(ps.storeDefaults(ctx, p, types.SandboxDefaults{}), ps.loadShared(ctx))
 }
 
 func (ps *Manager) checkEmpty(ctx context.Context, p types.Project) error {

@@ -111,11 +111,22 @@ func (ps *Manager) Create(ctx context.Context, name, description, by string) (Pr
 	if err != nil {
 		return Project{}, err
 	}
+	ps.cluster.Nodes.SetShared(true) // first, because the write may take effect despite an error
 	if err := ps.records.CreateProject(ctx, made); err != nil {
 		return Project{}, err
 	}
 	ps.cluster.Emit(ctx, cluster.Event{Type: "project_created", Message: fmt.Sprintf("project %s created", p), Fields: map[string]string{"name": p.String()}})
 	return Project{ProjectRecord: made, Defaults: initialDefaults()}, nil
+}
+
+// loadShared tells the scheduler whether the cluster has projects besides "default".
+func (ps *Manager) loadShared(ctx context.Context) error {
+	records, err := ps.records.Projects(ctx)
+	if err != nil {
+		return fmt.Errorf("list projects: %w", err)
+	}
+	ps.cluster.Nodes.SetShared(len(records) > 0)
+	return nil
 }
 
 // requireServer fails on a node, which has no project records.

@@ -2,6 +2,7 @@ package projects
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"slices"
@@ -26,7 +27,7 @@ func (ps *Manager) Load(ctx context.Context) error {
 	for p, q := range all {
 		ps.cluster.Quotas.Set(p, q)
 	}
-	if err := ps.loadDefaults(ctx); err != nil {
+	if err := errors.Join(ps.loadDefaults(ctx), ps.loadShared(ctx)); err != nil {
 		return err
 	}
 	if err := ps.migrateImageNames(ctx); err != nil || ps.usage == nil {

@@ -328,3 +328,42 @@ func TestEmulationIsShownAndCanBeForbidden(t *testing.T) {
 		t.Errorf("with KVM: got %s", box.Isolation())
 	}
 }
+
+func TestEmulatedGuestsShareNoNodeWithOtherProjects(t *testing.T) {
+	c, slow := servertest.NewCluster(t, nil), servertest.NewNode("bbbbbb")
+	slow.Machines, slow.VMs, slow.Emulates = true, true, true
+	c.Join(t, slow)
+	box := servertest.MustCreate(t, c, onEngine("qemu"))
+	want := func(when string, allowed bool) {
+		t.Helper()
+		_, createErr := c.Sandboxes.Create(t.Context(), onEngine("qemu"))
+		for _, err := range []error{createErr, c.Server.Cluster.CheckVMStart(slow.ID)} {
+			if allowed != (err == nil) || !allowed && !strings.Contains(err.Error(), "require-kvm") {
+				t.Errorf("%s: got %v", when, err)
+			}
+		}
+	}
+	restart := func(change func(*server.Config)) {
+		c.Restart(t, change)
+		c.Join(t, c.Node)
+		c.Join(t, slow)
+	}
+	if _, err := c.Projects.Create(t.Context(), "other", "", ""); err != nil {
+		t.Fatal(err)
+	}
+	if want("with other projects", false); servertest.StateOf(t, c, box.ID) != types.StateRunning {
+		t.Error("a new project has stopped a running guest")
+	}
+	restart(func(cfg *server.Config) { cfg.Limits.ShareEmulation = true })
+	want("with require-kvm: false", true)
+	restart(nil)
+	want("after a restart", false)
+	if err := c.Projects.Delete(t.Context(), "other"); err != nil {
+		t.Fatal(err)
+	}
+	want("after the project's deletion", true)
+	slow.ContainerProjects = []string{"default"}
+	c.AddProjects(t, "other")
+	restart(nil)
+	want("on a dedicated node", true)
+}
