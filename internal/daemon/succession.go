@@ -17,15 +17,19 @@ import (
 	"github.com/cloister-dev/cloister/internal/daemon/handover"
 	"github.com/cloister-dev/cloister/internal/daemon/systemd"
 	"github.com/cloister-dev/cloister/internal/daemon/upgrade"
+	"github.com/cloister-dev/cloister/internal/lib/retry"
 	"github.com/cloister-dev/cloister/internal/proxy"
 	"github.com/cloister-dev/cloister/internal/server/api/httpio"
 )
+
+// buildPoll is how often a reload checks whether the builds have finished.
+const buildPoll = 100 * time.Millisecond
 
 // succession is a reload whose new process has accepted its settings.
 type succession struct {
 	next      *handover.Successor
 	listeners handover.Files
-	// timeout limits the start of next.
+	// timeout limits the start of next, and the wait for builds before it.
 	timeout time.Duration
 	// result has capacity 1.
 	result chan error
@@ -75,19 +79,47 @@ func (d *daemon) startSuccessor(ctx context.Context, timeout time.Duration) erro
 	if s.listeners, err = d.handover.Files(); err != nil {
 		return err
 	}
-	ctx, cancel := s.limit(ctx)
+	starting, cancel := s.limit(ctx)
 	defer cancel()
-	if s.next, err = handover.Start(ctx, cmd, d.lock.File(), s.listeners, systemd.Of(ctx, os.Getpid()) != ""); err == nil {
-		select {
-		case d.successions <- s:
+	if s.next, err = handover.Start(starting, cmd, d.lock.File(), s.listeners, systemd.Of(ctx, os.Getpid()) != ""); err == nil {
+		if err = d.offerAfterBuilds(ctx, s); err == nil {
 			return <-s.result
-		case <-ctx.Done():
-			s.next.Abort(0)
-			err = context.Cause(ctx)
 		}
+		s.next.Abort(0)
 	}
 	s.listeners.Close()
 	return err
+}
+
+// offerAfterBuilds passes a succession to serve once it would interrupt no build. Builds run in this process, which also has their secrets.
+func (d *daemon) offerAfterBuilds(ctx context.Context, s *succession) error {
+	ctx, cancel := context.WithTimeoutCause(ctx, s.timeout, fmt.Errorf("template builds are still running after %s: retry later, or raise --timeout", s.timeout))
+	defer cancel()
+	release, idle := d.holdBuilds()
+	if !idle {
+		d.log.InfoContext(ctx, "the reload waits for template builds")
+	}
+	for ; !idle; release, idle = d.holdBuilds() {
+		if !retry.Wait(ctx, buildPoll) || d.stopping.Load() {
+			return cmp.Or(context.Cause(ctx), handover.ErrStopped)
+		}
+	}
+	select {
+	case d.successions <- s:
+		return nil // after a failure, this process starts a new server
+	case <-ctx.Done():
+		release()
+		return context.Cause(ctx)
+	}
+}
+
+// holdBuilds reports whether this process has no build. Its server then starts none until release is called.
+func (d *daemon) holdBuilds() (release func(), idle bool) {
+	busy := func() bool { return d.node != nil && d.node.agent.IsBuilding() }
+	if s := d.leading.Load(); s != nil {
+		return s.Templates.Builds.Release, s.Templates.Builds.Hold(busy)
+	}
+	return func() {}, !busy()
 }
 
 func (s *succession) limit(ctx context.Context) (context.Context, context.CancelFunc) {

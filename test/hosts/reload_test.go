@@ -1,6 +1,7 @@
 package hosts_test
 
 import (
+	"bufio"
 	"context"
 	"errors"
 	"fmt"
@@ -193,4 +194,27 @@ func TestReloadInACluster(t *testing.T) {
 		}
 	}
 	created()
+}
+
+// TestReloadAwaitsBuilds reloads during a step of a build that cannot start again, because it has a secret.
+func TestReloadAwaitsBuilds(t *testing.T) {
+	t.Parallel()
+	c, dir := harness.NewCluster(t, harness.Shape{AllInOne: true}), t.TempDir()
+	host := c.Server
+	host.Detach()
+	const dockerfile = "FROM scratch\nRUN --mount=type=secret,id=token cat /run/secrets/token >/dev/null && echo step-$((1+1)) && sleep 4\n"
+	if err := os.WriteFile(filepath.Join(dir, "Dockerfile"), []byte(dockerfile), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	_, out := host.Pipe(t.Context(), "sh", "-c", `"$0" template build "$2" --name slow --from-template base --secret id=token,src="$2/Dockerfile" --data-dir "$1" 2>&1; echo "status $?"`,
+		harness.Binary(t), host.DataDir(), dir)
+	var log strings.Builder
+	for lines := bufio.NewScanner(out); !strings.Contains(log.String(), "\nstatus ") && lines.Scan(); {
+		if log.WriteString("\n" + lines.Text()); strings.HasSuffix(lines.Text(), "step-2") {
+			reloadOn(t, host, 0, "reloaded")
+		}
+	}
+	if strings.Count(log.String(), "step-2") != 1 || !strings.HasSuffix(log.String(), "status 0") {
+		t.Errorf("want one run of the step, and a success:%s", &log)
+	}
 }

@@ -35,6 +35,7 @@ func (dc commands) reloadCommand() *cobra.Command {
 		Use:   "reload",
 		Short: "Apply changed settings or a new binary without interrupting clients",
 		Long: "Replace this host's daemon with a process of the installed binary, which reads the settings again.\n\n" +
+			"The reload first waits for this host's template builds.\n\n" +
 			"The new process inherits the listening sockets. The old one finishes its open connections, for at\n" +
 			"most reload-grace. If the new process fails to start, the old one continues, and the exit code is 1.\n" +
 			"It is 6 if the daemon cannot reload, for example because it runs in the foreground.",
@@ -62,7 +63,7 @@ func (dc commands) reloadCommand() *cobra.Command {
 		},
 	}
 	c.Flags().IntVar(&pid, "pid", 0, "select the daemon by its process ID instead of its data directory")
-	c.Flags().DurationVar(&timeout, "timeout", upgrade.DefaultTimeout, "how long the new process may take to start")
+	c.Flags().DurationVar(&timeout, "timeout", upgrade.DefaultTimeout, "how long builds may take to finish, and then the new process to start")
 	return c
 }
 

@@ -26,7 +26,8 @@ const stableFor = 2 * time.Second
 // ReloadPath is where a daemon's Unix socket serves Reload.
 const ReloadPath = "/daemon/reload"
 
-// Reload replaces the running daemon with a process of the installed binary, which has timeout to become ready.
+// Reload replaces the running daemon with a process of the installed binary, which has timeout to become ready. Running builds have as
+// long to finish first.
 // Errors: ErrUnsupported if the daemon needs a restart instead, ErrConflict if it continues unchanged, ErrUnavailable.
 func Reload(ctx context.Context, dataDir string, timeout time.Duration) error {
 	var result ReloadResult
@@ -68,7 +69,7 @@ const reloadAllowance = 2 * time.Minute
 // replace makes the installed binary run, if possible without a restart, and waits until check passes.
 func (j *Job) replace(ctx context.Context, check func(context.Context) error) error {
 	if j.Reload {
-		within, cancel := context.WithTimeout(ctx, j.Timeout+j.StopTimeout+reloadAllowance)
+		within, cancel := context.WithTimeout(ctx, 2*j.Timeout+j.StopTimeout+reloadAllowance)
 		defer cancel()
 		switch err := Reload(within, j.DataDir, j.Timeout); {
 		case err == nil:

@@ -121,7 +121,7 @@ func (r *Rollout) upgrade(ctx context.Context, h Host) error {
 	if err := r.awaitQuorum(ctx, h); err != nil {
 		return err
 	}
-	p := pending{Host: h, ID: req.ID, Deadline: time.Now().Add(r.Timeout + rollbackAllowance)}
+	p := pending{Host: h, ID: req.ID, Deadline: time.Now().Add(2*r.Timeout + rollbackAllowance)} // builds have one timeout to finish
 	if err := writeState(r.DataDir, pendingFile, p); err != nil {
 		return err
 	}

@@ -25,6 +25,7 @@ const (
 	recentBuildAge  = 10 * time.Minute
 	maxRecentBytes  = 64 << 20
 	maxBuildWait    = time.Minute
+	resultGrace     = time.Second // for the server to read a result, and its clients the end of the log
 )
 
 // Config holds the settings of a Builder.
@@ -129,6 +130,18 @@ func (b *Builder) finished(bd *build) {
 	delete(b.inFlight, bd)
 }
 
+// IsBuilding reports whether a restart would lose a project's build or push. That includes a result that the server may not have read.
+func (b *Builder) IsBuilding() bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	for _, bd := range b.byID {
+		if _, ended := bd.footprint(); !bd.shared.Load() && (ended.IsZero() || time.Since(ended) < resultGrace) {
+			return true
+		}
+	}
+	return false
+}
+
 func (b *Builder) get(id string) (*build, error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -157,6 +170,7 @@ func (b *Builder) Build(_ context.Context, req *agentv1.BuildRequest) (*agentv1.
 	if !mine {
 		return &agentv1.BuildResponse{BuildId: bd.id}, nil
 	}
+	bd.shared.Store(req.GetShared())
 	first := b.builds
 	if o.plain() {
 		first = b.pulls

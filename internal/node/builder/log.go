@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"google.golang.org/protobuf/types/known/durationpb"
@@ -73,6 +74,7 @@ type build struct {
 	template types.TemplateID
 	done     chan struct{} // closed when the build has finished
 	slot     slot          // only the build's goroutine uses it
+	shared   atomic.Bool   // one of the cluster's own builds, which the server repeats
 
 	mu       sync.Mutex
 	changed  chan struct{} // closed and replaced with each change

@@ -237,3 +237,28 @@ func TestLogContinuesInTheNextRun(t *testing.T) {
 		})
 	}
 }
+
+func TestHoldAwaitsQueuedBuildsAndStartsNoOthers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := servertest.NewCluster(t, func(cfg *server.Config) { cfg.Limits.MaxBuilds = 1 })
+		servertest.Run(t, c)
+		idle, busy := func() bool { return false }, func() bool { return true }
+		running := startBuild(t, c, "running", servertest.RecipeFrom("a"))
+		queued := startBuild(t, c, "queued", servertest.RecipeFrom("b"))
+		if c.Templates.Builds.Hold(idle) {
+			t.Fatal("held with a queued build")
+		}
+		c.Node.FinishBuild(running.ID, "sha256:a1", "")
+		servertest.Advance(t, c, time.Minute, c.Node)
+		c.Node.FinishBuild(queued.ID, "sha256:b1", "")
+		if c.Templates.Builds.Hold(busy) || !c.Templates.Builds.Hold(idle) {
+			t.Fatal("want a hold only once the node is idle")
+		}
+		spec := templates.BuildSpec{Name: "late", Recipe: servertest.RecipeFrom("c")}
+		if _, _, err := c.Templates.BuildTemplate(t.Context(), spec); !errors.Is(err, errdefs.ErrUnavailable) {
+			t.Errorf("a build during the hold: got %v, want ErrUnavailable", err)
+		}
+		c.Templates.Builds.Release()
+		startBuild(t, c, "late", spec.Recipe)
+	})
+}

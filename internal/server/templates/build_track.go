@@ -32,6 +32,8 @@ type Builds struct {
 	waiting, ready []task
 	// placed counts the builds that were assigned to nodes.
 	placed int
+	// held means that no build may begin, because the daemon is about to reload.
+	held bool
 }
 
 // task is a build to follow. message is set if the build still has to be prepared and sent to a node.
@@ -95,12 +97,15 @@ func newBuilds(perNode int, nodes func() int) *Builds {
 }
 
 // begin records that a project starts a build. If it reports true, the caller must enqueue the build. A weight of 0 cannot wait.
-// Errors: ErrConflict if it is running already, ErrExhausted.
+// Errors: ErrConflict if it is running already, ErrExhausted, ErrUnavailable during a reload.
 func (b *Builds) begin(id string, of types.Project, template types.TemplateID, weight int, pull bool) (bool, error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if t := b.known[id]; t != nil && t.active {
 		return false, errdefs.Conflictf("build %s is %s; request a new build", id, types.BuildBuilding)
+	}
+	if b.held {
+		return false, errdefs.Unavailablef("the daemon is reloading; retry")
 	}
 	queued, err := b.admit(of, weight, pull)
 	if err != nil {
@@ -197,4 +202,25 @@ func (b *Builds) CountOnNode(node types.NodeID) int {
 		}
 	}
 	return n
+}
+
+// Hold makes new builds fail with ErrUnavailable until Release, and reports whether it did. It does nothing while a build has yet to reach a
+// node, or while busy returns true. busy must not block.
+func (b *Builds) Hold(busy func() bool) bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	for _, t := range b.known {
+		if t.preparing() {
+			return false
+		}
+	}
+	b.held = !busy()
+	return b.held
+}
+
+// Release undoes Hold.
+func (b *Builds) Release() {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.held = false
 }
