@@ -209,6 +209,9 @@ func New(ctx context.Context, cfg Config) (*Server, error) {
 	s.Routing = routing.New(s.Cluster, s.Liveness, s.Membership, routing.Config{Secret: keys.agents, ClientSecret: keys.clients, DialedProxies: cfg.DialedProxies, Holders: holders.New(s.APIKeys, s.Users), OnListeners: s.Projects.Services.RegisterProxy})
 	s.Liveness.Follow(s.Routing.Usage, s.Membership.NameOf)
 	s.Sandboxes = sandboxes.New(sandboxes.Config{Cluster: s.Cluster, Templates: s.Templates, Images: s.Images, Volumes: s.Volumes, Networks: s.Networks, Routing: s.Routing, Injection: s.Injection, Pins: cfg.Pins, Records: cfg.Records})
+	if err := s.Sandboxes.Load(ctx, cfg.Store); err != nil {
+		return nil, err
+	}
 	s.GuestIO = guestio.New(s.Sandboxes, s.Routing, cfg.DialGuest, cfg.SSHServer)
 	s.Workshops = workshop.New(s.Cluster, workshop.Config{Records: records.workshops, Templates: s.Templates, Control: s.Sandboxes, VMs: s.VMs, Guests: s.GuestIO, Files: s.VMImages})
 	s.Utilization = utilization.New(s.Cluster.Nodes.List)

@@ -1,6 +1,7 @@
 package failover
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -42,12 +43,14 @@ type origin struct {
 	root bool
 	hops int
 	// term is the one whose leader the request was first forwarded to.
-	term types.Term
+	term     types.Term
+	delivery types.Delivery
 }
 
 func (o origin) String() string {
 	return url.Values{
 		"address": {o.address}, "tls": {strconv.FormatBool(o.tls)}, "root": {strconv.FormatBool(o.root)}, "hops": {strconv.Itoa(o.hops)}, "term": {o.term.String()},
+		"waited": {time.Since(o.delivery.Arrival).String()}, "attempt": {o.delivery.Attempt}, "abandoned": o.delivery.Abandoned, // the servers' clocks may differ
 	}.Encode()
 }
 
@@ -55,7 +58,9 @@ func parseOrigin(text string) origin {
 	v, _ := url.ParseQuery(text) // a server wrote it
 	hops, _ := strconv.Atoi(v.Get("hops"))
 	o := origin{address: v.Get("address"), tls: v.Get("tls") == "true", root: v.Get("root") == "true", hops: hops}
-	_ = o.term.UnmarshalText([]byte(v.Get("term"))) // a request without a term is not checked
+	_ = o.term.UnmarshalText([]byte(v.Get("term")))  // a request without a term is not checked
+	waited, _ := time.ParseDuration(v.Get("waited")) // servers before 0.7 send none
+	o.delivery = types.Delivery{Arrival: time.Now().Add(-waited), Attempt: v.Get("attempt"), Abandoned: v["abandoned"]}
 	return o
 }
 
@@ -65,7 +70,8 @@ func (e *Elector) Handler(root bool) http.Handler {
 		if !isRead(r) {
 			defer e.beginClientWrite()()
 		}
-		if from := (origin{address: r.RemoteAddr, tls: r.TLS != nil, root: root}); isSDKCreate(r) {
+		from := origin{address: r.RemoteAddr, tls: r.TLS != nil, root: root}
+		if from.delivery.Arrival = cmp.Or(types.DeliveryOf(r.Context()).Arrival, time.Now()); isSDKCreate(r) {
 			e.dispatchCreate(w, r, from)
 		} else {
 			e.dispatch(w, r, from)
@@ -203,7 +209,7 @@ func (t *term) serveClient(w http.ResponseWriter, r *http.Request, from origin) 
 	if from.root {
 		handler = t.plane.Root
 	}
-	r, cancel := within(t.ctx, r)
+	r, cancel := within(t.ctx, r.WithContext(types.WithDelivery(r.Context(), from.delivery)))
 	defer cancel()
 	if r.RemoteAddr = from.address; from.hops > 0 {
 		if r.TLS = nil; from.tls {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"net/http"
 	"regexp"
+	"uuid"
 
 	"github.com/cloister-dev/cloister/internal/server/api/httpio"
 )
@@ -22,8 +23,8 @@ func isSDKCreate(r *http.Request) bool {
 	return r.Method == http.MethodPost && sdkCreatePath.MatchString(r.URL.Path)
 }
 
-// dispatchCreate is dispatch for an SDK's create, which it repeats at the next leader. If the first attempt has created something, no
-// client knows its ID, whether or not the request is repeated.
+// dispatchCreate is dispatch for an SDK's create, which it repeats at the next leader. It names the earlier attempts, so that the
+// leader can find what they have created.
 func (e *Elector) dispatchCreate(w http.ResponseWriter, r *http.Request, from origin) {
 	r = r.WithContext(r.Context()) // Attempt replaces the body
 	for repeats := 0; ; repeats++ {
@@ -37,9 +38,11 @@ func (e *Elector) dispatchCreate(w http.ResponseWriter, r *http.Request, from or
 			defer e.mu.Unlock()
 			return ended && repeats < maxRepeats && !e.retiring // the client of a stopping server must retry at another one
 		}
+		from.delivery.Attempt = uuid.NewV4().String()
 		if httpio.Attempt(w, r, again, func(w http.ResponseWriter, r *http.Request) { e.dispatch(w, r, from) }) {
 			return
 		}
+		from.delivery.Abandoned = append(from.delivery.Abandoned, from.delivery.Attempt)
 		// Otherwise the old leader would hold the request, and relay it for as long as it waits.
 		ctx, cancel := context.WithTimeout(r.Context(), holdTimeout)
 		e.await(ctx, func() bool { return e.leader.Term != term })

@@ -4,10 +4,14 @@ import (
 	"io"
 	"net/http"
 	"net/http/httptest"
+	"slices"
+	"sync"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
+	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/server/api/httpio"
 )
 
@@ -61,5 +65,37 @@ func TestCreatesOutlastTheirLeader(t *testing.T) {
 				t.Errorf("status %d, want %d: %s %v", w.Code, tc.want, w.Body, w.Header())
 			}
 		})
+	}
+}
+
+func TestRepeatedCreateNamesItsEarlierAttempts(t *testing.T) {
+	var e *Elector
+	var mu sync.Mutex
+	var seen []types.Delivery
+	e = standbyOf(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		leader := leaderOf(t, http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+			mu.Lock()
+			defer mu.Unlock()
+			if seen = append(seen, types.DeliveryOf(r.Context())); len(seen) < 3 {
+				e.update(func() { e.leader.Term.Revision++ })
+				panic(http.ErrAbortHandler)
+			}
+		}))
+		leader.dispatch(w, r, parseOrigin(r.Header.Get(originHeader)))
+	}))
+	r := post(types.WithDelivery(t.Context(), types.Delivery{Arrival: time.Now().Add(-time.Hour)}), "/sandboxes")
+	r.Header.Set(originHeader, "attempt=forged&abandoned=forged")
+	e.Handler(false).ServeHTTP(httptest.NewRecorder(), r)
+	mu.Lock()
+	defer mu.Unlock()
+	var earlier []string
+	for _, d := range seen {
+		if len(d.Attempt) != 36 || slices.Contains(earlier, d.Attempt) || !slices.Equal(d.Abandoned, earlier) || time.Since(d.Arrival).Round(time.Hour) != time.Hour {
+			t.Errorf("after the attempts %v: got %+v", earlier, d)
+		}
+		earlier = append(earlier, d.Attempt)
+	}
+	if len(seen) != 3 {
+		t.Errorf("got %d attempts, want 3", len(seen))
 	}
 }

@@ -1,6 +1,7 @@
 package handover
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"log/slog"
@@ -13,6 +14,7 @@ import (
 	"time"
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
+	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/lib/retry"
 	"github.com/cloister-dev/cloister/internal/lib/socket"
 	"github.com/cloister-dev/cloister/internal/server/api/httpio"
@@ -33,7 +35,7 @@ const (
 // reads.
 func (d *Daemon) Gate(name string, h http.Handler, isStream func(*http.Request) bool) http.Handler {
 	d.handlers[name] = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		inFlight := &d.writes
+		inFlight, arrival := &d.writes, cmp.Or(types.DeliveryOf(r.Context()).Arrival, time.Now())
 		if r.Method == http.MethodGet || r.Method == http.MethodHead || isStream != nil && isStream(r) {
 			inFlight = &d.reads
 		}
@@ -42,7 +44,9 @@ func (d *Daemon) Gate(name string, h http.Handler, isStream func(*http.Request) 
 		}
 		socket.Dismiss(w, r)
 		r = r.Clone(r.Context())
-		r.Header.Set(relayHeader, url.Values{"to": {name}, "address": {r.RemoteAddr}, "tls": {strconv.FormatBool(r.TLS != nil)}}.Encode())
+		r.Header.Set(relayHeader, url.Values{
+			"to": {name}, "address": {r.RemoteAddr}, "tls": {strconv.FormatBool(r.TLS != nil)}, "arrival": {arrival.Format(time.RFC3339Nano)},
+		}.Encode())
 		d.relay.ServeHTTP(w, r)
 	})
 	return d.handlers[name]
@@ -118,7 +122,8 @@ func (d *Daemon) serveRelayed(w http.ResponseWriter, r *http.Request) {
 		httpio.Fail(w, errdefs.Unavailablef("this host no longer serves the API"))
 		return
 	}
-	r = r.Clone(r.Context())
+	arrival, _ := time.Parse(time.RFC3339Nano, from.Get("arrival")) // a daemon before 0.7 sends none
+	r = r.Clone(types.WithDelivery(r.Context(), types.Delivery{Arrival: arrival}))
 	r.Header.Del(relayHeader)
 	if r.RemoteAddr = from.Get("address"); from.Get("tls") == "true" {
 		r.TLS = &tls.ConnectionState{HandshakeComplete: true}

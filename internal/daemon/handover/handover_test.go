@@ -103,3 +103,28 @@ func TestReadySuccessorAwaitsTheVerdict(t *testing.T) {
 		}
 	}
 }
+
+func TestRelayedRequestRetainsItsArrival(t *testing.T) {
+	dir := t.TempDir()
+	old, next := New(dir), New(dir)
+	serve(t, old)
+	files, err := old.Files()
+	if err != nil {
+		t.Fatal(err)
+	}
+	next.Inherit(files)
+	arrival := make(chan time.Time, 1)
+	next.Gate("api", http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { arrival <- types.DeliveryOf(r.Context()).Arrival }), nil)
+	var served time.Time
+	api := old.Gate("api", http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		served = time.Now()
+		old.CloseGate()
+		serve(t, next)
+		httpio.Fail(w, errdefs.Unavailablef("the queue is closed"))
+	}), nil)
+	sent := time.Now()
+	api.ServeHTTP(httptest.NewRecorder(), httptest.NewRequestWithContext(t.Context(), http.MethodPost, "/sandboxes", nil))
+	if got := <-arrival; got.Before(sent) || got.After(served) {
+		t.Errorf("the arrival is %v; want it between %v and %v", got, sent, served)
+	}
+}

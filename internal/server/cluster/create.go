@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"time"
@@ -45,11 +46,12 @@ func (c *Cluster) Create(ctx context.Context, room *Reservation, msg *agentv1.Cr
 	return box, err
 }
 
-type arrivalKey struct{}
-
-// WithArrival marks the start of a request, from which the records of the sandboxes that it creates measure their wait.
+// WithArrival marks the start of a request, from which the records of the sandboxes that it creates measure their wait. A request that
+// another daemon has passed on retains its arrival there.
 func WithArrival(ctx context.Context) context.Context {
-	return context.WithValue(ctx, arrivalKey{}, time.Now())
+	d := types.DeliveryOf(ctx)
+	d.Arrival = cmp.Or(d.Arrival, time.Now())
+	return types.WithDelivery(ctx, d)
 }
 
 // CreateAt creates a sandbox from what the node already has. It indexes the response immediately, so that the next request finds the
@@ -67,8 +69,12 @@ func (c *Cluster) CreateAt(ctx context.Context, room *Reservation, msg *agentv1.
 	}
 	msg = proto.CloneOf(msg) // forks share it
 	msg.Reservation = room.ID()
-	if at, ok := ctx.Value(arrivalKey{}).(time.Time); ok {
-		msg.Waited = durationpb.New(time.Since(at))
+	delivery := types.DeliveryOf(ctx)
+	if !delivery.Arrival.IsZero() {
+		msg.Waited = durationpb.New(time.Since(delivery.Arrival))
+	}
+	if msg.GetIdempotencyKey() == "" { // otherwise the next attempt returns this sandbox
+		msg.Attempt = delivery.Attempt
 	}
 	resp, err := c.callCreate(ctx, agent, msg)
 	room.Release(resp.GetLoad())

@@ -84,7 +84,10 @@ func (c *Manager) Create(ctx context.Context, req CreateRequest) (types.Sandbox,
 }
 
 func (c *Manager) create(ctx context.Context, req *CreateRequest) (types.Sandbox, error) {
-	wait, err := c.waitOf(ctx, req)
+	wait, specified, err := c.waitOf(ctx, req)
+	if err == nil && req.IdempotencyKey == "" {
+		err = c.abandonAttempts(ctx)
+	}
 	if err != nil {
 		return types.Sandbox{}, err
 	}

@@ -80,6 +80,9 @@ func (c *Manager) Fork(ctx context.Context, id types.SandboxID, req ForkRequest)
 		}
 	}
 	ctx = cluster.WithArrival(ctx)
+	if err := c.abandonAttempts(ctx); err != nil {
+		return nil, err
+	}
 	for began := time.Now(); ; {
 		f := &forkSpec{began: began, timeout: req.Timeout}
 		forks, err := c.forkOnce(ctx, id, req, f)

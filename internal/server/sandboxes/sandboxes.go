@@ -1,7 +1,7 @@
 // Package sandboxes implements the server's sandbox operations, one file per operation.
 //
 // A create (create.go) validates the request, resolves the template, may wait for room (wait.go), schedules it, calls the node and
-// indexes the response (dispatch.go). It writes to the store only for an idempotency key or an injection.
+// indexes the response (dispatch.go). It writes to the store only for an idempotency key, an injection or a repetition after a failover.
 //
 // The package does not run sandboxes, dial guests or handle HTTP.
 package sandboxes
@@ -15,6 +15,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/lib/flight"
 	"github.com/cloister-dev/cloister/internal/server/cluster"
+	"github.com/cloister-dev/cloister/internal/server/documents"
 	"github.com/cloister-dev/cloister/internal/server/imagecache"
 	"github.com/cloister-dev/cloister/internal/server/injection"
 	"github.com/cloister-dev/cloister/internal/server/networks"
@@ -52,6 +53,9 @@ type Manager struct {
 	sweeps chan sweepJob
 	// interrupted has the sandboxes that Run resumes.
 	interrupted *interruptedSet
+	// abandoned has the time at which each attempt was abandoned. duplicates signals a report of their sandboxes, and has capacity 1.
+	abandoned  documents.Collection[string, time.Time]
+	duplicates chan struct{}
 }
 
 // Config has the dependencies of the sandbox manager. All are required.
@@ -72,6 +76,7 @@ func New(cfg Config) *Manager {
 	return &Manager{
 		cluster: cfg.Cluster, templates: cfg.Templates, images: cfg.Images, volumes: cfg.Volumes, networks: cfg.Networks, routing: cfg.Routing, pins: cfg.Pins, Expiries: newExpiries(), sweeps: make(chan sweepJob, maxSweeps),
 		interrupted: watchInterrupted(cfg.Cluster.Index), injection: cfg.Injection, records: cfg.Records, wakes: flight.Group[types.SandboxID, types.Route]{Detached: true},
+		duplicates: make(chan struct{}, 1),
 	}
 }
 
@@ -80,6 +85,7 @@ func (c *Manager) Run(ctx context.Context) {
 	defer c.wakes.Close(errdefs.Unavailablef("the server is stopping"))
 	var loops sync.WaitGroup
 	loops.Go(func() { c.resumeInterrupted(ctx) })
+	loops.Go(func() { c.runAbandoned(ctx) })
 	c.runSweeps(ctx)
 	loops.Wait()
 }

@@ -1,6 +1,7 @@
 package sandboxes
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -55,6 +56,15 @@ func (s *saving) has(id string) bool {
 // snapshot. The checkpoint is written before the record, so no record lacks its data. Errors: ErrInvalid, ErrNotFound, ErrConflict if the
 // name belongs to a template that is not a snapshot, ErrExhausted, ErrUnavailable.
 func (c *Manager) CreateSnapshot(ctx context.Context, id types.SandboxID, req SnapshotRequest) (templates.Snapshot, error) {
+	for _, attempt := range types.DeliveryOf(ctx).Abandoned { // an attempt is the ID of its build
+		if taken, err := c.templates.SnapshotOfBuild(ctx, attempt); !errors.Is(err, errdefs.ErrNotFound) {
+			return taken, err
+		}
+	}
+	return c.takeSnapshot(ctx, id, req)
+}
+
+func (c *Manager) takeSnapshot(ctx context.Context, id types.SandboxID, req SnapshotRequest) (templates.Snapshot, error) {
 	name := templates.Name{Tag: types.DefaultTag}
 	if req.Name != "" {
 		var err error
@@ -85,7 +95,7 @@ func (c *Manager) CreateSnapshot(ctx context.Context, id types.SandboxID, req Sn
 	}
 	ctx, cancel := context.WithTimeout(ctx, h.Sandbox.Resources.SaveTimeout(c.cluster.Limits.CreateDeadline))
 	defer cancel()
-	msg := &agentv1.SnapshotRequest{Id: string(id), CheckpointId: templates.NewBuildID(), Kind: kind}
+	msg := &agentv1.SnapshotRequest{Id: string(id), CheckpointId: cmp.Or(types.DeliveryOf(ctx).Attempt, templates.NewBuildID()), Kind: kind}
 	defer c.saving.begin(msg.GetCheckpointId())()
 	point, err := c.save(ctx, &h, msg)
 	if err != nil {

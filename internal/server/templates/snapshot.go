@@ -1,6 +1,7 @@
 package templates
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -46,6 +47,15 @@ func SnapshotBuild(box types.Sandbox, tag string, p *agentv1.Checkpoint) types.B
 		Engine: box.Engine, Guest: wire.GuestFromWire(p.GetGuest()), Source: string(box.ID), Secure: box.Secure, CreatedAt: now, FinishedAt: now,
 		Egress: box.OutboundRules().WithoutInjection(),
 	}
+}
+
+// SnapshotOfBuild returns the snapshot that was recorded with a build ID. Errors: ErrNotFound.
+func (c *Manager) SnapshotOfBuild(ctx context.Context, id string) (Snapshot, error) {
+	t, b, err := c.findBuild(ctx, id)
+	if err != nil || len(b.Tags) == 0 {
+		return Snapshot{}, cmp.Or(err, noBuild(id))
+	}
+	return Snapshot{Template: t, Tag: b.Tags[0], Build: b}, nil
 }
 
 // CheckSnapshotName rejects a name that a snapshot cannot have. Call it before the checkpoint is taken.
