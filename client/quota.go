@@ -48,7 +48,8 @@ type UpdateProjectRequest struct {
 	Engine *string `json:"engine,omitempty"`
 	// ConvertSaves makes a request to save memory save only the files, if the sandbox's engine cannot save memory.
 	ConvertSaves *bool `json:"convert_saves,omitempty"`
-	// CreateWait is how long a create, fork or resume waits for capacity or quota, such as "45s", and at most an hour. Empty or "off" means no waiting.
+	// CreateWait is how long a create, fork or resume waits for capacity or quota, such as "45s", and at most an hour. "off" means no waiting.
+	// Empty selects the default: 30 seconds, and only for capacity.
 	CreateWait *string `json:"create_wait,omitempty"`
 	// BuildEnv selects the variables that a template retains from a build through E2B's API: "non-secret", "all" or "none".
 	BuildEnv *string `json:"build_env,omitempty"`

@@ -50,7 +50,7 @@ func runChaos(t *testing.T, servers int, engine string) {
 		flags = append(flags, harness.ContainerFlags()...)
 	}
 	c := harness.NewCluster(t, harness.Shape{Nodes: setup.Nodes, Proxies: 1, AllInOne: servers > 1, Disk: "2G", Flags: flags})
-	if _, err := c.Client().UpdateProject(t.Context(), "default", client.UpdateProjectRequest{Engine: &engine, ConvertSaves: new(true)}); err != nil {
+	if _, err := c.Client().UpdateProject(t.Context(), "default", client.UpdateProjectRequest{Engine: &engine, ConvertSaves: new(true), CreateWait: new("off")}); err != nil {
 		t.Fatal(err)
 	}
 	for i := 1; i < servers; i++ {

@@ -44,6 +44,7 @@ func TestClusterBurst(t *testing.T) {
 			t.Errorf("%s:\n%s", command, out)
 		}
 	}
+	mustRun(t, c.Server, "project", "create-wait", "default", "off")
 	wantAdmitted(t, 12, 8, "max-sandboxes", func(int) error {
 		_, err := api.CreateSandbox(t.Context(), client.CreateSandboxRequest{})
 		return err

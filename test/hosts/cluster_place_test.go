@@ -211,6 +211,7 @@ func burst(t *testing.T, c *harness.Cluster) {
 		n := mustNode(t, c, m)
 		room += n.Capacity.MemoryBytes - n.Allocated.MemoryBytes
 	}
+	refuseAtOnce(t, c.Client(), "default")
 	const asked = 16
 	size := client.Resources{MemoryBytes: room / 8 >> 20 << 20, MilliCPU: 100}
 	var made sync.Map

@@ -69,6 +69,14 @@ func fillDisk(t *testing.T, dir string) (undo func()) {
 	}
 }
 
+// refuseAtOnce makes a project's requests fail on a full node instead of waiting.
+func refuseAtOnce(t *testing.T, c *client.Client, project string) {
+	t.Helper()
+	if _, err := c.UpdateProject(t.Context(), project, client.UpdateProjectRequest{CreateWait: new("off")}); err != nil {
+		t.Fatal(err)
+	}
+}
+
 // refused checks that an error is a 503 with the reason and a retry delay.
 func refused(t *testing.T, err error, why string) {
 	t.Helper()
@@ -101,6 +109,7 @@ func TestFullDisk(t *testing.T) {
 	d := harness.New(t, "--reserved-disk", "16MiB", "--sandbox-disk", "384MiB", "--pool-min", "0", "--pool-max", "0")
 	onDisk(t, d, "800M")
 	d.Up()
+	refuseAtOnce(t, d.Client(), "default")
 	kept, big := create(t, d), create(t, d)
 	run(t, d, kept.ID, "echo precious > a; sync")
 	if out, code := d.CLI(t.Context(), "sandbox", "exec", big.ID, "head -c 2000000000 /dev/zero > big"); code == 0 {
@@ -152,6 +161,7 @@ func TestCreatesOverCapacity(t *testing.T) {
 	d := harness.New(t, "--max-sandboxes", "6", "--pool-min", "1", "--pool-max", "2", "--parked-sentries", "0") // the test counts processes at the end
 	d.Up()
 	c := d.Client()
+	refuseAtOnce(t, c, "default")
 	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
 	defer cancel()
 	var made atomic.Int32

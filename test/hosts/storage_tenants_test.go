@@ -44,6 +44,7 @@ func newTenant(t *testing.T, d *harness.Daemon, project string, fileBytes int) *
 	_, err := d.Client().CreateProject(t.Context(), client.CreateProjectRequest{Name: project})
 	u.must(errors.Join(err, u.cli(t.Context(), "volume", "create", "data", "--shared"), os.WriteFile(u.dir+"/random", data, 0o600),
 		os.WriteFile(u.dir+"/Dockerfile", []byte("FROM scratch\nARG N\nCOPY Dockerfile /\nRUN echo $N; head -c 8000000 /dev/urandom >/built\n"), 0o600)))
+	refuseAtOnce(t, d.Client(), project)
 	return u
 }
 

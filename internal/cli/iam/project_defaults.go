@@ -62,8 +62,9 @@ func (a iamCommands) projectCreateWait() *cobra.Command {
 		Use:   "create-wait NAME DURATION|off",
 		Short: "Set how long a project's creates wait for capacity or quota",
 		Long: "Set how long a project's creates, forks and resumes wait for capacity or quota, up to 1h.\n\n" +
-			"With off, a create that does not fit fails immediately. The metadata key cloister.dev/create-wait\n" +
-			"of a request takes precedence. The client's request timeout must allow for the wait.",
+			"By default they wait 30s for a full node, and a full quota refuses them. With off, a create that\n" +
+			"does not fit fails immediately. The metadata key cloister.dev/create-wait of a request takes\n" +
+			"precedence. The client's request timeout must allow for the wait.",
 		Example:           "  cloister project create-wait evals 10m",
 		Args:              command.Exactly(2, "a project and a duration such as 10m, or off"),
 		ValidArgsFunction: a.Complete(1, command.ProjectNames),

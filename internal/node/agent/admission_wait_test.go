@@ -230,3 +230,57 @@ func TestClaimForAVMEvictsWarmSandboxes(t *testing.T) {
 		c.burst(4, 3, 0, func(int) error { return n.Allocate(c.t.Context(), "a VM", times(small(), 3)) })
 	})
 }
+
+func TestFullNodeMakesRequestsWait(t *testing.T) {
+	t.Parallel()
+	withRoom(t, 1, 2, func(w *world) {
+		paused := w.start()
+		w.check(w.pause(paused))
+		source := w.start()
+		for name, request := range map[string]func() error{
+			"create": func() error { return w.create(0) },
+			"fork":   func() error { return w.fork(source) },
+			"resume": func() error { return w.resume(paused) },
+		} {
+			other, began := w.fill(1)[0], time.Now()
+			if err := request(); !errors.Is(err, errdefs.ErrExhausted) || time.Since(began).Round(5*time.Second) != 30*time.Second {
+				w.t.Errorf("%s on a node that stays full: %v after %v", name, err, time.Since(began))
+			}
+			w.requests.Go(func() {
+				servertest.Sleep(20 * time.Second)
+				_ = w.Sandboxes.Kill(w.t.Context(), other)
+			})
+			w.check(request())
+			for _, e := range w.Server.Cluster.Index.Entries() {
+				switch id := e.Sandbox.ID; {
+				case e.Sandbox.State != types.StateRunning, id == source:
+				case id == paused:
+					w.check(w.pause(id))
+				default:
+					w.check(w.Sandboxes.Kill(w.t.Context(), id))
+				}
+			}
+			w.pass(time.Second)
+		}
+	})
+}
+
+func TestRefusalsThatDoNotWait(t *testing.T) {
+	withCluster(t, 1, 2, func(c *realCluster) {
+		refuse := func(why string, req sandboxes.CreateRequest) {
+			began := time.Now()
+			if _, err := c.Sandboxes.Create(c.t.Context(), req); !errors.Is(err, errdefs.ErrExhausted) || time.Since(began) > time.Second {
+				c.t.Errorf("%s: %v after %v", why, err, time.Since(began))
+			}
+		}
+		c.fill(1)
+		c.Server.Cluster.Quotas.Set("", types.Quota{Sandboxes: 1})
+		refuse("a full quota", smallRequest())
+		c.Server.Cluster.Quotas.Set("", types.Quota{})
+		c.fill(1)
+		refuse("off", waitingRequest("off"))
+		elsewhere := smallRequest()
+		elsewhere.Metadata = map[string]string{cluster.KeyNodeSelector: "typo"}
+		refuse("no suitable node", elsewhere)
+	})
+}

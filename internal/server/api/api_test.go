@@ -242,6 +242,7 @@ func TestAuthentication(t *testing.T) {
 
 func TestNoCapacity(t *testing.T) {
 	cluster, c := newCaller(t)
+	servertest.RefuseAtOnce(t, cluster)
 	cluster.Node.Room = 1
 	c.create(t, `{"templateID":"base"}`)
 	w := c.do("POST", "/v2/sandboxes", `{"templateID":"base"}`)
@@ -319,6 +320,7 @@ func TestLimits(t *testing.T) {
 // TestShouldRetry checks the retry hint of creates. Without it, the SDKs retry every 503.
 func TestShouldRetry(t *testing.T) {
 	cluster, c := newCaller(t)
+	servertest.RefuseAtOnce(t, cluster)
 	create := func() *httptest.ResponseRecorder { return c.do("POST", "/v2/sandboxes", `{"templateID":"base"}`) }
 	check := func(name string, w *httptest.ResponseRecorder, status int, retry, after, code string) {
 		t.Helper()

@@ -54,3 +54,19 @@ func TestWaitingCreateIsVisibleAndRevocable(t *testing.T) {
 		})
 	}
 }
+
+func TestSDKsDoNotRepeatTheDefaultWait(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster, c := newCaller(t)
+		cluster.Node.Room = 1
+		paused := "/sandboxes/" + c.create(t, `{"templateID":"base"}`)
+		c.ok(t, "POST", paused+"/pause", "")
+		c.create(t, `{"templateID":"base","timeout":3600}`)
+		for path, body := range map[string]string{"/v2/sandboxes": `{"templateID":"base"}`, paused + "/connect": `{"timeout":60}`} {
+			w := c.do("POST", path, body)
+			if w.Code != http.StatusServiceUnavailable || w.Header().Get("Should-Retry") != "false" || !strings.Contains(w.Body.String(), "has waited") {
+				t.Errorf("%s: %d %v %s", path, w.Code, w.Header(), w.Body)
+			}
+		}
+	})
+}

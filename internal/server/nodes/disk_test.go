@@ -13,6 +13,7 @@ import (
 // TestNodeDiskPressure checks that a node with disk pressure receives no sandboxes, and that its start and end each emit one event.
 func TestNodeDiskPressure(t *testing.T) {
 	c := servertest.NewCluster(t, nil)
+	servertest.RefuseAtOnce(t, c)
 	say := func(why string) {
 		t.Helper()
 		c.Node.DiskPressure = why

@@ -137,6 +137,7 @@ func TestRefusalDoesNotWaitForADrainedNode(t *testing.T) {
 		c, full := servertest.NewRunningCluster(t), servertest.NewNode("bbbbbb")
 		full.Room = 1
 		c.Join(t, full)
+		servertest.RefuseAtOnce(t, c)
 		c.Cluster.Nodes.SetSettings(c.Node.ID, types.NodeSettings{Cordoned: true})
 		servertest.MustCreate(t, c, servertest.MinuteRequest())
 		announceStop(t, c, c.Node)

@@ -95,6 +95,10 @@ func (c *Manager) create(ctx context.Context, req *CreateRequest) (types.Sandbox
 		began := time.Now()
 		o, err := c.prepare(ctx, req)
 		box, err := c.createPrepared(ctx, req, &o, wait, err)
+		if !specified && c.isFull(&o, err) {
+			wait = defaultWait
+			box, err = afterDefaultWait(c.createInTurn(ctx, req, &o, wait))
+		}
 		if wait > 0 && isRefusal(err) || !c.awaitRestartFor(ctx, &o, began, restarts, err) {
 			return box, err
 		}
@@ -116,11 +120,7 @@ func (c *Manager) createPrepared(ctx context.Context, req *CreateRequest, o *cre
 	if wait > 0 && invalid == nil {
 		return c.createInTurn(ctx, req, o, wait)
 	}
-	box, refusal := c.attempt(ctx, *req, o, c.newRoom(), invalid)
-	if invalid == nil && req.Seat == "" && req.Metadata[types.KeyCreateWait] == "" && lacksCapacity(refusal) {
-		refusal = explainRefusal(refusal, "to wait for room, set the metadata "+types.KeyCreateWait+" or `cloister project create-wait`")
-	}
-	return box, refusal
+	return c.attempt(ctx, *req, o, c.newRoom(), invalid)
 }
 
 // createSpec is a validated create, ready for the scheduler and the node.

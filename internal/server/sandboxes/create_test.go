@@ -171,6 +171,7 @@ func TestCreateFallsBackToNextNode(t *testing.T) {
 
 func TestCreateWithoutCapacity(t *testing.T) {
 	c := servertest.NewCluster(t, nil)
+	servertest.RefuseAtOnce(t, c)
 	c.Node.Room = 2
 	servertest.MustCreate(t, c, servertest.MinuteRequest())
 	servertest.MustCreate(t, c, servertest.MinuteRequest())

@@ -132,8 +132,8 @@ func (c *Manager) forkOnce(ctx context.Context, id types.SandboxID, req ForkRequ
 	}
 	defer volumes.Release(nil)
 	caller := ctx
-	wait, _ := c.ownWait(&h.Sandbox)
-	f.source, f.waitUntil = &h.Sandbox, f.began.Add(wait)
+	wait, specified := c.ownWait(&h.Sandbox)
+	f.source, f.waitUntil, f.waitsByDefault = &h.Sandbox, f.began.Add(wait), !specified
 	ctx, cancel := context.WithTimeout(ctx, max(time.Until(f.waitUntil), 0)+h.Sandbox.Resources.SaveTimeout(c.cluster.Limits.CreateDeadline))
 	defer cancel()
 	saved := forkPrefix + templates.NewBuildID()
@@ -207,6 +207,8 @@ type forkSpec struct {
 	msg              *agentv1.CreateRequest
 	began, waitUntil time.Time
 	timeout          time.Duration
+	// waitsByDefault means that the source has no create-wait. See defaultWait.
+	waitsByDefault bool
 	// drained is set once a drain has ended the wait of a fork.
 	drained atomic.Bool
 }
@@ -278,8 +280,11 @@ func (c *Manager) keepFork(ctx context.Context, fork *Fork, timeout time.Duratio
 // to wait for the fork's checkpoint.
 func (c *Manager) forkInTurn(ctx context.Context, f *forkSpec, attempt func(*room) (types.Sandbox, error)) (types.Sandbox, error) {
 	wait, home := time.Until(f.waitUntil), f.source.NodeID
-	if wait <= 0 {
-		return attempt(c.newRoom())
+	if wait <= 0 || f.waitsByDefault {
+		box, err := attempt(c.newRoom())
+		if wait = time.Until(f.waitUntil); wait <= 0 || !lacksCapacity(err) {
+			return box, err
+		}
 	}
 	ask, err := c.forkRequest(ctx, f.source, f.msg)
 	if err != nil || len(f.source.Volumes) > 0 {

@@ -69,6 +69,7 @@ func TestForkHasNoName(t *testing.T) {
 
 func TestForkErrors(t *testing.T) {
 	c := servertest.NewCluster(t, nil)
+	servertest.RefuseAtOnce(t, c)
 	box := servertest.MustCreate(t, c, servertest.MinuteRequest())
 	for _, req := range []sandboxes.ForkRequest{{Count: 0, Timeout: time.Minute}, {Count: 101, Timeout: time.Minute}, {Count: 1}} {
 		if _, err := c.Sandboxes.Fork(t.Context(), box.ID, req); !errors.Is(err, errdefs.ErrInvalid) {

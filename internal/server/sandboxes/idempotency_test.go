@@ -19,6 +19,7 @@ import (
 
 func TestIdempotencyKey(t *testing.T) {
 	c := servertest.NewCluster(t, dropPinResults)
+	servertest.RefuseAtOnce(t, c)
 	second := servertest.NewNode("bbbbbb")
 	c.Join(t, second)
 	req := servertest.MinuteRequest()
@@ -65,6 +66,7 @@ func TestIdempotencyKey(t *testing.T) {
 // TestIdempotencyKeyReplays checks that a retry gets the first response, even an error, unless a retry could succeed.
 func TestIdempotencyKeyReplays(t *testing.T) {
 	c := servertest.NewCluster(t, nil)
+	servertest.RefuseAtOnce(t, c)
 	keyed := func(key, template string) sandboxes.CreateRequest {
 		req := servertest.MinuteRequest()
 		req.IdempotencyKey, req.Template, req.Metadata = key, template, map[string]string{"a": "b"}

@@ -55,6 +55,7 @@ func twoMinuteConnect() sandboxes.ConnectRequest {
 
 func TestPauseAndResumeErrors(t *testing.T) {
 	c := servertest.NewCluster(t, nil)
+	servertest.RefuseAtOnce(t, c)
 	box := servertest.MustCreate(t, c, servertest.MinuteRequest())
 	if _, err := c.Sandboxes.Pause(t.Context(), box.ID, "disk"); !errors.Is(err, errdefs.ErrInvalid) {
 		t.Errorf("an unknown kind: %v", err)

@@ -20,6 +20,10 @@ import (
 // queue, they would use up their CreateDeadline.
 const maxQueuedOnNode = 64
 
+// defaultWait is how long a request waits for full nodes if neither it nor its project has a create-wait. It leaves half of the SDKs'
+// request timeout for the start. Such a request joins the queue only after a refusal, and a full quota refuses it immediately, as on E2B.
+const defaultWait = 30 * time.Second
+
 // room is what a request has reserved.
 type room struct {
 	node *cluster.Reservation
@@ -46,22 +50,35 @@ func (c *Manager) withQuota(ctx context.Context, o *createSpec, run func() (type
 	return c.cluster.WithQuota(ctx, o.quota, run)
 }
 
-// waitOf returns how long a create may wait for room. Errors: ErrInvalid.
-func (c *Manager) waitOf(ctx context.Context, req *CreateRequest) (time.Duration, error) {
+// waitOf returns the create-wait of a create, and whether its metadata or its project specifies that. Errors: ErrInvalid.
+func (c *Manager) waitOf(ctx context.Context, req *CreateRequest) (wait time.Duration, specified bool, err error) {
 	project := types.ScopeOf(ctx).Project()
-	wait, err := types.ParseCreateWait(cmp.Or(req.Metadata[types.KeyCreateWait], c.cluster.Defaults.Of(project).CreateWait))
-	if err != nil {
-		return 0, fmt.Errorf("metadata %s: %w", types.KeyCreateWait, err)
+	text := cmp.Or(req.Metadata[types.KeyCreateWait], c.cluster.Defaults.Of(project).CreateWait)
+	if wait, err = types.ParseCreateWait(text); err != nil {
+		return 0, false, fmt.Errorf("metadata %s: %w", types.KeyCreateWait, err)
 	}
 	if req.Seat != "" || req.Reserve != "" { // a workshop shows the refusal to its participant
-		return 0, nil
+		return 0, true, nil
 	}
 	if scoped := *req; wait > 0 && req.IdempotencyKey != "" && scoped.scopeKey(project) == nil {
 		if _, err := c.pins.GetPin(ctx, digest([]byte(scoped.IdempotencyKey))); err == nil { // its sandbox may already have the room
-			return 0, nil
+			return 0, true, nil
 		}
 	}
-	return min(wait, cmp.Or(req.MaxWait, wait)), nil
+	return min(wait, cmp.Or(req.MaxWait, wait)), text != "", nil
+}
+
+// isFull reports whether a create was refused although a node would accept it with fewer sandboxes.
+func (c *Manager) isFull(o *createSpec, err error) bool {
+	return o.msg != nil && lacksCapacity(err) && slices.ContainsFunc(c.cluster.Nodes.Place(o.request, time.Now()).Verdicts, scheduler.Verdict.Suitable)
+}
+
+// afterDefaultWait marks a refusal with ErrWaited.
+func afterDefaultWait(box types.Sandbox, err error) (types.Sandbox, error) {
+	if isRefusal(err) {
+		err = cluster.MarkedAs(err, waitqueue.ErrWaited)
+	}
+	return box, err
 }
 
 // turn is a client's request that waits for room.
@@ -120,7 +137,7 @@ func (c *Manager) inTurn(ctx context.Context, t *turn, attempt func(*room) (type
 		over, reserved := waiting.Err() != nil, held.quota != nil
 		box, err := attempt(held)
 		if over {
-			return box, explainRefusal(err, fmt.Sprintf("the request has waited %v for room (create-wait)", t.wait.Round(time.Millisecond)))
+			return box, explainRefusal(err, fmt.Sprintf("the request has waited %v for room (`cloister project create-wait`)", t.wait.Round(time.Millisecond)))
 		}
 		if !reserved || !isRefusal(err) {
 			return box, err

@@ -12,18 +12,17 @@ import (
 	"github.com/cloister-dev/cloister/internal/server/waitqueue"
 )
 
-// briefWait is how long a resume without a create-wait waits while other requests do, because those leave no room free. It is well below
-// the SDKs' request timeout.
-const briefWait = 20 * time.Second
-
 // ownWait returns how long the resumes and forks of a sandbox may wait, and whether its metadata or its project specifies that.
 func (c *Manager) ownWait(box *types.Sandbox) (wait time.Duration, specified bool) {
 	if box.Metadata[types.KeySeat] != "" { // a workshop shows the refusal to its participant
 		return 0, true
 	}
 	text := cmp.Or(box.Metadata[types.KeyCreateWait], c.cluster.Defaults.Of(box.Project).CreateWait)
+	if text == "" {
+		return defaultWait, false
+	}
 	wait, _ = types.ParseCreateWait(text) // both are validated
-	return wait, text != ""
+	return wait, true
 }
 
 // resumeWait returns how long a sandbox may wait after its start has failed with err. It leaves half of ctx's time for the start.
@@ -32,8 +31,8 @@ func (c *Manager) resumeWait(ctx context.Context, box *types.Sandbox, err error)
 		return 0
 	}
 	wait, specified := c.ownWait(box)
-	if !specified && c.othersWait(ctx, box.Project, err) {
-		wait = briefWait
+	if !specified && !lacksCapacity(err) && !c.othersAwaitQuota(ctx, box.Project) {
+		return 0
 	}
 	if deadline, ok := ctx.Deadline(); ok {
 		return min(wait, time.Until(deadline)/2)
@@ -41,11 +40,8 @@ func (c *Manager) resumeWait(ctx context.Context, box *types.Sandbox, err error)
 	return wait
 }
 
-// othersWait reports whether requests wait for what a refused one lacks.
-func (c *Manager) othersWait(ctx context.Context, p types.Project, refusal error) bool {
-	if lacksCapacity(refusal) {
-		return c.cluster.Queue.Summary(types.Scope{}).ForCapacity > 0
-	}
+// othersAwaitQuota reports whether requests wait for a project's quota. They leave none of it free for a resume that does not wait.
+func (c *Manager) othersAwaitQuota(ctx context.Context, p types.Project) bool {
 	return c.cluster.Queue.Summary(types.ScopeOf(types.InProject(ctx, p))).ForQuota > 0
 }
 
@@ -79,6 +75,9 @@ func (c *Manager) rerunInTurn(ctx context.Context, op rerun, attempt func(*room)
 			return takeNear(now.NodeID, &ask, into, held)
 		}
 		return takeNear(cmp.Or(ask.Only, from), &ask, into, held)
+	}
+	if _, specified := c.ownWait(op.box); !specified {
+		return afterDefaultWait(c.inTurn(ctx, &t, attempt))
 	}
 	return c.inTurn(ctx, &t, attempt)
 }

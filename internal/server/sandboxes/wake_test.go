@@ -109,6 +109,7 @@ func TestWakeSurvivesCallerCancel(t *testing.T) {
 
 func TestWakeErrors(t *testing.T) {
 	c := servertest.NewCluster(t, nil)
+	servertest.RefuseAtOnce(t, c)
 	c.Node.Room = 1
 	quiet := servertest.MustCreate(t, c, servertest.MinuteRequest())
 	servertest.MustPause(t, c, quiet.ID)

@@ -126,3 +126,13 @@ func MustSnapshot(t *testing.T, c *Cluster, id types.SandboxID, name string) tem
 func AutoResumeRequest() sandboxes.CreateRequest {
 	return sandboxes.CreateRequest{Timeout: time.Minute, AutoPause: true, AutoResume: true}
 }
+
+// RefuseAtOnce makes the default project's requests fail on a full node instead of waiting.
+func RefuseAtOnce(t *testing.T, c *Cluster) {
+	t.Helper()
+	defaults := c.Server.Cluster.Defaults.Of("")
+	defaults.CreateWait = types.IntervalOff
+	if err := c.Server.Cluster.Defaults.Set(t.Context(), "", defaults); err != nil {
+		t.Fatal(err)
+	}
+}

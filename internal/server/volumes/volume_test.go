@@ -181,6 +181,7 @@ func TestSecondWriterFailsImmediately(t *testing.T) {
 // TestFailedCreateReleasesVolumes checks that a failed create releases its volumes.
 func TestFailedCreateReleasesVolumes(t *testing.T) {
 	c := servertest.NewCluster(t, nil)
+	servertest.RefuseAtOnce(t, c)
 	makeVolume(t, c, volumes.Request{Name: "v"})
 	c.Node.Fail(errdefs.Exhaustedf("full"))
 	if _, err := c.Sandboxes.Create(t.Context(), requestWithMounts("v:/v")); !errors.Is(err, errdefs.ErrExhausted) {

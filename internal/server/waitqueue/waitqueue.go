@@ -8,6 +8,7 @@ package waitqueue
 import (
 	"cmp"
 	"context"
+	"errors"
 	"slices"
 	"sync"
 	"time"
@@ -23,6 +24,10 @@ const (
 	// retryInterval is how soon the queue notices room without a call of Notify. It also delays a request that a node has refused.
 	retryInterval = 500 * time.Millisecond
 )
+
+// ErrWaited marks a refusal after the default wait. The SDKs must not retry it: a second wait would end in their request timeout, which
+// hides the reason.
+var ErrWaited = errors.New("the request has waited for room")
 
 // Result is the outcome of an attempt to reserve room.
 type Result int

@@ -4720,7 +4720,7 @@ export interface components {
             command_text?: boolean;
             /** @description A request to save memory saves only the files if the sandbox's engine cannot save memory. */
             convert_saves?: boolean;
-            /** @description How long a create, fork or resume waits for capacity or quota, such as 45s. At most 1h. Absent for no waiting. */
+            /** @description How long a create, fork or resume waits for capacity or quota, such as 45s. At most 1h, or off. If it is absent, they wait 30s, and only for capacity. */
             create_wait?: string;
             /**
              * Format: date-time
@@ -5770,7 +5770,7 @@ export interface components {
             command_text?: boolean;
             /** @description A request to save memory saves only the files if the sandbox's engine cannot save memory. Otherwise it is rejected. */
             convert_saves?: boolean;
-            /** @description How long a create, fork or resume waits for capacity or quota, such as 45s. At most 1h. Empty or off for no waiting. */
+            /** @description How long a create, fork or resume waits for capacity or quota, such as 45s. At most 1h, or off. If it is empty, they wait 30s, and only for capacity. */
             create_wait?: string;
             /**
              * @description The default engine of its new sandboxes and builds. Empty for the cluster's.

@@ -7,6 +7,7 @@ import (
 	"strconv"
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
+	"github.com/cloister-dev/cloister/internal/server/waitqueue"
 )
 
 // errTooLarge means that the body exceeds its limit. It has its own status and no errdefs kind.
@@ -96,7 +97,7 @@ func Fail(w http.ResponseWriter, err error) int {
 		w.Header().Set("WWW-Authenticate", `Bearer realm="cloister"`)
 	}
 	hint := shouldRetry(status)
-	if errdefs.CodeOf(err) == errdefs.CodeQuota { // a retry fails until a user frees some quota
+	if errdefs.CodeOf(err) == errdefs.CodeQuota || errors.Is(err, waitqueue.ErrWaited) { // a retry fails until a user frees some quota or room
 		hint = "false"
 	}
 	if hint != "" && w.Header().Get(ShouldRetryHeader) == "" {

@@ -725,7 +725,7 @@ Project:
     enum: [gvisor, qemu, container]
   convert_saves: A request to save memory saves only the files if the sandbox's engine cannot save memory.
   checkpoint_every: The default interval between the recovery points of its sandboxes.
-  create_wait: How long a create, fork or resume waits for capacity or quota, such as 45s. At most 1h. Absent for no waiting.
+  create_wait: How long a create, fork or resume waits for capacity or quota, such as 45s. At most 1h, or off. If it is absent, they wait 30s, and only for capacity.
   build_env:
     description: The variables that a template retains from a build through E2B's API.
     enum: [non-secret, all, none]
@@ -1183,7 +1183,7 @@ UpdateProject:
     enum: [gvisor, qemu, container, ""]
   convert_saves: A request to save memory saves only the files if the sandbox's engine cannot save memory. Otherwise it is rejected.
   checkpoint_every: The interval between the recovery points of its new sandboxes, such as 5m. Empty or off for none.
-  create_wait: How long a create, fork or resume waits for capacity or quota, such as 45s. At most 1h. Empty or off for no waiting.
+  create_wait: How long a create, fork or resume waits for capacity or quota, such as 45s. At most 1h, or off. If it is empty, they wait 30s, and only for capacity.
   build_env:
     description: The variables that a template retains from a build through E2B's API.
     enum: [non-secret, all, none]
