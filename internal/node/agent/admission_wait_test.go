@@ -216,7 +216,7 @@ func TestRefusalAndStatusNameTheLimit(t *testing.T) {
 			c.t.Errorf("room: %+v", got)
 		}
 		c.fill(2)
-		if text := fmt.Sprint(c.create(0)); !strings.Contains(text, "setting max-sandboxes") || !strings.Contains(text, types.KeyCreateWait) {
+		if text := fmt.Sprint(c.create(0)); !strings.Contains(text, "setting max-sandboxes") || !strings.Contains(text, "create-wait") {
 			c.t.Errorf("refusal: %s", text)
 		}
 	})
