@@ -89,6 +89,7 @@ func TestStopBeforeReboot(t *testing.T) {
 }
 
 // TestRebootWithoutAService starts the daemon in a scope, as a login session does: detached and reloaded, and then in the foreground.
+// It ends with a reset after the loss of the data.
 func TestRebootWithoutAService(t *testing.T) {
 	lab := harness.NewLab(t)
 	h := newHost(t, lab, "laptop")
@@ -103,8 +104,13 @@ func TestRebootWithoutAService(t *testing.T) {
 		h.ok(up + " >log 2>&1 &")
 		h.awaitWork(id)
 	}
-	h.ok("cloister down --purge --yes")
+	h.ok("cloister down")
 	h.await("systemctl list-units --all 'cloister*'", "0 loaded units")
+
+	h.ok("rm -r /var/lib/cloister/*; mkdir aside; mv /run/cloister-node-* aside") // 0.6 writes no such file
+	h.fails("cloister reset --yes --force", "its guests may still run")
+	h.ok("mv aside/* /run; cloister reset --yes --force", "nothing of Cloister is left")
+	h.fails("nft list tables | grep cloister")
 }
 
 // TestStartUpdatesUnit covers each way to upgrade, because all end with a start of the new binary.
