@@ -202,7 +202,7 @@ func TestReloadAwaitsBuilds(t *testing.T) {
 	c, dir := harness.NewCluster(t, harness.Shape{AllInOne: true}), t.TempDir()
 	host := c.Server
 	host.Detach()
-	const dockerfile = "FROM scratch\nRUN --mount=type=secret,id=token cat /run/secrets/token >/dev/null && echo step-$((1+1)) && sleep 4\n"
+	const dockerfile = "FROM scratch\nRUN echo step-$((1+1)) && sleep 4\n"
 	if err := os.WriteFile(filepath.Join(dir, "Dockerfile"), []byte(dockerfile), 0o600); err != nil {
 		t.Fatal(err)
 	}
