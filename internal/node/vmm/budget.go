@@ -3,20 +3,11 @@ package vmm
 import (
 	"cmp"
 	"context"
-	"errors"
-	"fmt"
-	"os"
-	"path/filepath"
 	"sync"
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
-	"github.com/cloister-dev/cloister/internal/lib/durable"
 )
-
-// limitedMark is a file in each VM directory that version 0.3 or later created. Without it, the node may have more VMs than its memory holds,
-// and they must still start after the upgrade.
-const limitedMark = "memory-limited"
 
 // memoryBudget limits the memory of a node's running VMs.
 type memoryBudget struct {
@@ -27,18 +18,9 @@ type memoryBudget struct {
 	used map[types.VMID]int64
 }
 
-// newMemoryBudget applies the default overcommit ratio. Call it before the directories below cfg.Dir are created.
-func newMemoryBudget(cfg *Config) (*memoryBudget, error) {
-	mark, ratio := filepath.Join(cfg.Dir, limitedMark), cfg.MemoryOvercommit
-	if _, err := os.Stat(filepath.Join(cfg.Dir, imagesDir)); errors.Is(err, os.ErrNotExist) {
-		if err := errors.Join(os.MkdirAll(cfg.Dir, dirMode), durable.Write(mark, nil, fileMode)); err != nil {
-			return nil, fmt.Errorf("create the VM directory: %w", err)
-		}
-	}
-	if _, err := os.Stat(mark); err == nil {
-		ratio = cmp.Or(ratio, 1)
-	}
-	return &memoryBudget{limit: int64(float64(cfg.MemoryBytes) * ratio), used: make(map[types.VMID]int64)}, nil
+// newMemoryBudget applies the default overcommit ratio.
+func newMemoryBudget(cfg *Config) *memoryBudget {
+	return &memoryBudget{limit: int64(float64(cfg.MemoryBytes) * cmp.Or(cfg.MemoryOvercommit, 1)), used: make(map[types.VMID]int64)}
 }
 
 // allocate reserves a VM's memory. Errors: ErrExhausted.

@@ -107,16 +107,12 @@ type Manager struct {
 // New locates QEMU. It also succeeds on a host without QEMU, and the manager then rejects VMs with the reason. Close stops the manager and
 // leaves the VMs running.
 func New(ctx context.Context, cfg Config) (*Manager, error) {
-	memory, err := newMemoryBudget(&cfg)
-	if err != nil {
-		return nil, err
-	}
 	for _, dir := range []string{cfg.Dir, filepath.Join(cfg.Dir, rootDir), filepath.Join(cfg.Dir, imagesDir)} {
 		if err := os.MkdirAll(dir, dirMode); err != nil {
 			return nil, fmt.Errorf("create the VM directory: %w", err)
 		}
 	}
-	ms := &Manager{cfg: cfg, memory: memory, log: cfg.Logger, instances: make(map[types.VMID]*instance), changed: make(chan struct{}), recovered: make(chan struct{}), revision: time.Now().UnixNano()}
+	ms := &Manager{cfg: cfg, memory: newMemoryBudget(&cfg), log: cfg.Logger, instances: make(map[types.VMID]*instance), changed: make(chan struct{}), recovered: make(chan struct{}), revision: time.Now().UnixNano()}
 	ms.agent = newAgentDisk(cfg.Dir, cfg.Agent)
 	ms.ctx, ms.stop = context.WithCancel(context.WithoutCancel(ctx))
 	if ms.tools, ms.toolsErr = ms.findTools(ctx); ms.toolsErr != nil {
