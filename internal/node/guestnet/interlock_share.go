@@ -8,12 +8,11 @@ import (
 	"time"
 
 	"github.com/google/nftables"
-	mdlayher "github.com/mdlayher/netlink"
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 )
 
-// interlockPoll is how long an interlock may outlast its purpose. After a downgrade, it drops the packets of guests for that long.
+// interlockPoll is how long an interlock may outlast its purpose.
 const interlockPoll = 100 * time.Millisecond
 
 // ShareInterlock returns a duplicate of the socket that owns the interlock, named after its table. The interlock outlasts the Manager while
@@ -38,18 +37,18 @@ func (m *Manager) ShareInterlock() (*os.File, error) {
 	return os.NewFile(uintptr(dup), lock.table.Name), nil
 }
 
-// AwaitInterlockObsolete returns once the interlock with that table name must end: its node has no guests, has a newer interlock, or runs an
-// earlier version, which marks no packets. Call it after the interlock's Manager has ended.
+// AwaitInterlockObsolete returns once the interlock with that table name must end: its node has no guests, or a newer interlock.
+// Call it after the interlock's Manager has ended.
 func AwaitInterlockObsolete(table string) error {
 	w := interlockWatch{table: table}
 	w.plan.name, _, _ = strings.Cut(strings.TrimPrefix(table, interlockPrefix), "-")
 	var err error
-	if w.conn, err = nftables.New(nftables.AsLasting(), nftables.WithSockOptions(func(c *mdlayher.Conn) error { w.socket = c; return nil })); err != nil {
+	if w.conn, err = nftables.New(nftables.AsLasting()); err != nil {
 		return fmt.Errorf("open nftables: %w", err)
 	}
 	poll := time.NewTicker(interlockPoll)
 	defer poll.Stop()
-	for !w.superseded() && !w.downgraded() && w.hasGuests() {
+	for !w.superseded() && w.hasGuests() {
 		<-poll.C
 	}
 	return w.conn.CloseLasting()
@@ -57,10 +56,9 @@ func AwaitInterlockObsolete(table string) error {
 
 // interlockWatch checks whether an interlock is still needed. After an error, it is.
 type interlockWatch struct {
-	table  string
-	plan   plan // has only the name
-	conn   *nftables.Conn
-	socket *mdlayher.Conn
+	table string
+	plan  plan // has only the name
+	conn  *nftables.Conn
 	// link is the interface index of a guest, which saves listing all links.
 	link int
 }
@@ -74,15 +72,6 @@ func (w *interlockWatch) superseded() bool {
 		}
 	}
 	return err == nil && newest != w.table
-}
-
-// downgraded reads the marks first, so that a flush between the two reads does not look like a table without them.
-func (w *interlockWatch) downgraded() bool {
-	if marks, err := countRules(w.socket, w.plan.table(), chainMarkSet); err != nil || marks > 0 {
-		return false
-	}
-	rules, err := countRules(w.socket, w.plan.table(), "source") // every version has this chain
-	return err == nil && rules > 0
 }
 
 func (w *interlockWatch) hasGuests() bool {

@@ -10,12 +10,8 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/types"
 )
 
-// Releases before 0.5 read only the builds that are not compressed. A template within their limit, maxPlainBuilds, has no others. A larger
-// one leaves its oldest plainBuilds uncompressed.
-const (
-	maxPlainBuilds = 256
-	plainBuilds    = 32
-)
+// maxPlainBuilds is the number of builds above which a template compresses them.
+const maxPlainBuilds = 256
 
 // storedTemplate encodes a template for the store. Builds repeat their variables and CPU features, so they compress well.
 type storedTemplate struct{ types.Template }
@@ -34,8 +30,8 @@ type packedBuilds struct {
 // MarshalJSON implements json.Marshaler.
 func (t storedTemplate) MarshalJSON() ([]byte, error) {
 	out, pack := templateJSON{Template: t.Template}, packedBuilds{Retired: t.Retired}
-	if n := len(t.Builds); n > maxPlainBuilds {
-		pack.Newest, out.Builds = t.Builds[:n-plainBuilds], t.Builds[n-plainBuilds:]
+	if len(t.Builds) > maxPlainBuilds {
+		pack.Newest, out.Builds = t.Builds, nil
 	}
 	if len(pack.Newest)+len(pack.Retired) > 0 {
 		var packed bytes.Buffer

@@ -2,7 +2,6 @@ package sentryproto
 
 import (
 	"path/filepath"
-	"slices"
 
 	specs "github.com/opencontainers/runtime-spec/specs-go"
 	"golang.org/x/sys/unix"
@@ -61,14 +60,14 @@ type Sentry struct {
 // SocketPath returns the path of a guest's control socket in the engine's directory.
 func SocketPath(root, id string) string { return filepath.Join(root, "runsc-"+id+".sock") }
 
-// SidecarFlag lets the gVisor version of 0.1 to 0.3 run as one binary. Those daemons also send it to later launchers, after a downgrade.
+// SidecarFlag lets the gVisor version of 0.1 to 0.3 run as one binary.
 const SidecarFlag = "--sidecar-usage-policy=LEGACY_DEPRECATED_SLOW_EMBEDDED_FALLBACK"
 
 // ParseConf reads gVisor's configuration from its flags.
 func ParseConf(flags []string) (*config.Config, error) {
 	fs := flag.NewFlagSet("gvisor", flag.ContinueOnError)
 	config.RegisterFlags(fs)
-	if err := fs.Parse(slices.DeleteFunc(slices.Clone(flags), func(f string) bool { return f == SidecarFlag })); err != nil {
+	if err := fs.Parse(flags); err != nil {
 		return nil, err
 	}
 	return config.NewFromFlags(fs)
