@@ -33,8 +33,7 @@ type Status struct {
 	// Room is set with Capacity, by servers from 0.5 on. Waiting is set while creates wait for room.
 	Room    *Room           `json:"room,omitempty"`
 	Waiting *WaitingCreates `json:"waiting,omitempty"`
-	// Behind lists the nodes whose version has weaker isolation between members. The other nodes stay compatible with them until they are
-	// upgraded.
+	// Behind is always empty, because a server refuses hosts before 0.6.
 	Behind []string `json:"behind,omitempty"`
 	// Outdated is set while something depends on an older gVisor version.
 	Outdated *Outdated `json:"outdated,omitempty"`

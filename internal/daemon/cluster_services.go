@@ -49,7 +49,7 @@ func (s *serverRole) buildHub(ctx context.Context) error {
 		Join: joins, RPC: calls, Logger: d.log, OnUp: s.linkUp, OnDown: s.linkDown, Origins: memberOrigins{s.store, d.log},
 		OnDuplicate: func(p link.Peer, rejected netip.Addr) { s.noteDuplicate(context.WithoutCancel(ctx), p, rejected) },
 	})
-	c.links = &links{hub: c.hub, reach: link.NewNodeDialer(link.NodeDialerConfig{TLS: c.identity.ClientTLS, Via: c.hub}), route: ctl.Servers.FenceRoutes(ctl.Routing.NodeRoute)}
+	c.links = &links{hub: c.hub, reach: link.NewNodeDialer(link.NodeDialerConfig{TLS: c.identity.ClientTLS, Via: c.hub}), route: ctl.Routing.NodeRoute}
 	s.clients.links.Store(c.links)
 	promauto.With(s.metrics).NewGaugeFunc(prometheus.GaugeOpts{
 		Name: "cloister_listed_proxies_missing", Help: "Number of proxies in the proxies setting that are not reporting. Each suspends idle timeouts for up to an hour.",

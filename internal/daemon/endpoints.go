@@ -196,8 +196,6 @@ func (d *daemon) handleRootRoutes(mux *http.ServeMux, s *serverRole) {
 	mux.HandleFunc("POST "+client.LocalLaunchTokenPath, d.serveTokenRotation)
 	if s != nil {
 		upgrades{d}.relay(s).Handle(mux)
-		upgrade.HandleRotated(mux, s.Routing.Rotated)
-		upgrade.HandleNewerGVisor(mux, s.Sandboxes)
 		join.HandleApproval(mux, s.Servers, s.files.audit.Add)
 	}
 }

@@ -208,7 +208,6 @@ func (d *daemon) limits() cluster.Limits {
 		ImageDirs:         d.cfg.ImageDirs,
 		ReservedDisk:      int64(d.cfg.ReservedDisk),
 		TemplatePlacement: d.cfg.PlacementCount(),
-		AllowInsecure:     d.cfg.AllowInsecureSandboxes,
 		DefaultEngine:     d.cfg.DefaultEngine,
 		RequireKVM:        d.cfg.RequireKVM,
 		ShareEmulation:    d.cfg.SharesEmulation(),

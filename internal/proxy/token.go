@@ -5,11 +5,11 @@ import (
 	"net/http"
 )
 
-// insecureHint explains how to support a client that sends no access token.
-const insecureHint = "Clients that send no access token must be upgraded, or need the server setting allow-insecure-sandboxes"
+// insecureHint is added to the refusal of a client that sends no access token.
+const insecureHint = "Clients that send no access token must be upgraded"
 
 // errTokenMissing marks the agent's 401 to a request without credentials. The proxy replaces that response to add insecureHint,
-// because sandboxes keep the agent of their template or checkpoint, which may be older than the setting.
+// because sandboxes keep the agent of their template or checkpoint, which may lack the hint.
 var errTokenMissing = errors.New("the request has no access token")
 
 // lacksToken reports whether a request to a secure sandbox's agent has neither an access token nor a signature.

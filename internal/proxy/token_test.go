@@ -8,8 +8,8 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/types"
 )
 
-// TestMissingTokenNamesSetting checks that only a client without credentials is told about the setting, whatever the agent's version.
-func TestMissingTokenNamesSetting(t *testing.T) {
+// TestMissingTokenHasHint checks that only a client without credentials is told to upgrade, whatever the agent's version.
+func TestMissingTokenHasHint(t *testing.T) {
 	r := newRig(t, nil)
 	r.set(testID, types.Route{State: types.StateRunning, Generation: 2, Secure: true})
 	deny := http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { http.Error(w, "denied", http.StatusUnauthorized) })
@@ -29,13 +29,13 @@ func TestMissingTokenNamesSetting(t *testing.T) {
 			{"/", toGuest("8000"), false},
 		} {
 			res, body := do(t, c, r.request(t, http.MethodPost, tt.path, strings.NewReader(strings.Repeat("x", 20_000)), tt.header...))
-			if res.StatusCode != http.StatusUnauthorized || strings.Contains(body, "allow-insecure-sandboxes") != tt.hint {
+			if res.StatusCode != http.StatusUnauthorized || strings.Contains(body, insecureHint) != tt.hint {
 				t.Errorf("%s %s %q: %d %s", protocol, tt.path, tt.header, res.StatusCode, body)
 			}
 		}
 	}
 	r.set(testID, types.Route{State: types.StatePaused, Generation: 3, Secure: true, AutoResume: true, Access: types.SumOf("token")})
-	if res, body := r.get(t, "/envs", agent...); res.StatusCode != http.StatusForbidden || !strings.Contains(body, "allow-insecure-sandboxes") {
+	if res, body := r.get(t, "/envs", agent...); res.StatusCode != http.StatusForbidden || !strings.Contains(body, insecureHint) {
 		t.Errorf("paused: %d %s", res.StatusCode, body)
 	}
 }

@@ -222,13 +222,12 @@ func (k *callProber) tryProtocols(host, address string, conf *tls.Config) {
 	}
 }
 
-// TestGrantsDuringAnUpgrade moves a sandbox between a node of 0.4 and a current one, in both directions, and then finishes the upgrade.
+// TestGrantsDuringAnUpgrade moves a sandbox in an upgraded cluster of 0.4, before and after the upgrade is finished.
 func TestGrantsDuringAnUpgrade(t *testing.T) {
 	t.Parallel()
 	c := harness.NewCluster(t, harness.Shape{Nodes: 2, Programs: []string{workloadDir}, Program: harness.Release(t, harness.Release04)})
 	l, old, current := recoveryLab{c, t}, c.Nodes[0], c.Nodes[1]
-	upgradeHost(t, c, c.Server)
-	upgradeHost(t, c, current)
+	upgradeStopped(t, c)
 	id := l.start(current, nil)
 	moveOff := func(m *harness.Machine) {
 		drain(t, c, m)
@@ -257,7 +256,6 @@ func TestGrantsDuringAnUpgrade(t *testing.T) {
 		})
 	}
 	wantStatus(http.StatusOK)
-	upgradeHost(t, c, old)
 	l.cli("upgrade", "--finish")
 	wantStatus(http.StatusForbidden)
 	l.cli("sandbox", "resume", id)

@@ -18,22 +18,9 @@ import (
 // from before the rotation starts, and the server is killed halfway through.
 func TestCARotation(t *testing.T) {
 	t.Parallel()
-	rotateCABeside(t, harness.LastRelease(), func(t *testing.T, s harness.Shape) *harness.Cluster {
-		t.Helper()
-		return harness.NewCluster(t, s)
-	})
-}
-
-func TestCARotationWithOldestRelease(t *testing.T) {
-	t.Parallel()
-	rotateCABeside(t, harness.Release01, upgradedCluster)
-}
-
-func rotateCABeside(t *testing.T, release string, newCluster func(*testing.T, harness.Shape) *harness.Cluster) {
-	t.Helper()
 	harness.NeedRoot(t)
-	program := harness.Release(t, release) // a build would starve the cluster, whose certificates last for seconds
-	c := newCluster(t, harness.Shape{Nodes: 2, Proxies: 1, Programs: []string{workloadDir}, Flags: []string{"--certificate-life", "30s"}})
+	program := harness.Release(t, harness.LastRelease()) // a build would starve the cluster, whose certificates last for seconds
+	c := harness.NewCluster(t, harness.Shape{Nodes: 2, Proxies: 1, Programs: []string{workloadDir}, Flags: []string{"--certificate-life", "30s"}})
 	one, away, proxy, old := c.Nodes[0], c.Nodes[1], c.Proxies[0], c.Lab.Machine("old")
 	old.Use(program)
 	c.Join(old, "node")

@@ -109,7 +109,7 @@ func newDiskCopyClient(t *testing.T, c *harness.Cluster, m *harness.Machine) *di
 
 // registration claims an old version, whose nodes have broader permissions.
 func (k *diskCopyClient) registration() *nodev1.RegisterRequest {
-	return &nodev1.RegisterRequest{NodeId: k.id.Member().ID, Name: "copy", Version: "0.1.0", Rights: 0}
+	return &nodev1.RegisterRequest{NodeId: k.id.Member().ID, Name: "copy", Version: "0.6.0", Level: 6}
 }
 
 // tokensIn returns the agent tokens in all files below a directory.

@@ -4,34 +4,48 @@ import (
 	"context"
 	"os"
 	"slices"
-	"strings"
 	"testing"
 
 	"github.com/cloister-dev/cloister/client"
 	"github.com/cloister-dev/cloister/test/harness"
 )
 
-// TestClusterUpgradeHostByHost upgrades a cluster from the oldest release, whose hosts must reject the features that they lack.
-func TestClusterUpgradeHostByHost(t *testing.T) {
-	t.Parallel()
-	c := harness.NewCluster(t, harness.Shape{Nodes: 2, Proxies: 1, Programs: []string{workloadDir}, Program: harness.Released(t)})
-	createWithRules(t, c, "too old for outbound rules")
-	upgradeHostByHost(t, c, func(id string) {
-		createInCourse(t, c, "does not support projects; upgrade the node")
-		logRejected(t, c, c.Nodes[0], "upgrade it")
-		logRejected(t, c, c.Proxies[0], "upgrade it")
-		createWithRules(t, c, "cannot enforce outbound rules")
-		if _, err := c.Client().SetSandboxEgress(t.Context(), id, client.EgressRules{}); err == nil || !strings.Contains(err.Error(), "upgrade it") {
-			t.Errorf("change the outbound rules on an old node: %v", err)
-		}
-	})
+// TestOlderClustersOpen upgrades the stopped clusters of releases that allow no rolling upgrade. The server first refuses the old hosts.
+func TestOlderClustersOpen(t *testing.T) {
+	for _, release := range []string{harness.Release01, harness.Release05} {
+		t.Run(release, func(t *testing.T) {
+			c := harness.NewCluster(t, harness.Shape{Nodes: 2, Proxies: 1, Programs: []string{workloadDir}, Program: harness.Release(t, release)})
+			proxy, running, paused := c.Proxies[0], sandboxOn(t, c, c.Nodes[0]).ID, sandboxOn(t, c, c.Nodes[1]).ID
+			work(t, c, proxy, running)
+			work(t, c, proxy, paused)
+			mustRun(t, c.Server, "sandbox", "pause", paused)
+
+			c.Server.Signal(os.Interrupt)
+			c.Server.Use(harness.Binary(t))
+			c.Server.Again()
+			for _, m := range []*harness.Machine{c.Nodes[0], proxy} {
+				c.Wait("the refusal of "+m.Name, func(context.Context) bool { return len(m.LogLines("stop every daemon", 1)) > 0 })
+			}
+
+			upgradeStopped(t, c)
+			mustRun(t, c.Server, "sandbox", "resume", paused)
+			for _, id := range []string{running, paused} {
+				awaitWork(t, proxy, id)
+				checkWork(t, c, proxy, id)
+			}
+			drain(t, c, c.Nodes[0])
+			checkWork(t, c, proxy, running)
+			checkBasicLifecycle(t, c, proxy, c.Nodes[1])
+			createWithRules(t, c)
+		})
+	}
 }
 
 func TestClusterUpgradeFromLastRelease(t *testing.T) {
 	t.Parallel()
 	c := harness.NewCluster(t, harness.Shape{Nodes: 2, Proxies: 1, Programs: []string{workloadDir}, Program: harness.Release(t, harness.LastRelease())})
 	upgradeHostByHost(t, c, func(string) {
-		createWithRules(t, c, "")
+		createWithRules(t, c)
 		readsLogs(t, c, c.Proxies[0], c.Nodes[0])
 	})
 }
@@ -74,13 +88,13 @@ func upgradeHostByHost(t *testing.T, c *harness.Cluster, withOldMembers func(id 
 			withOldMembers(s.ID)
 		}
 		if m == two {
-			createWithRules(t, c, "")
+			createWithRules(t, c)
 			exchangeTemplates(t, c, one, two)
 			exchangeTemplates(t, c, two, one)
 		}
 	}
 	readsLogs(t, c, proxy, two)
-	createInCourse(t, c, "")
+	createInCourse(t, c)
 }
 
 // exchangeTemplates builds a template on one of two nodes, and waits until the other has fetched it.
@@ -94,35 +108,30 @@ func exchangeTemplates(t *testing.T, c *harness.Cluster, from, to *harness.Machi
 	c.Wait(to.Name+" to fetch "+name, func(context.Context) bool { return fetchedBy(to) > before })
 }
 
-// createInCourse creates a sandbox in the project "course" and checks that the default project does not list it. If refusal is set, the
-// create must fail with that text.
-func createInCourse(t *testing.T, c *harness.Cluster, refusal string) {
+// createInCourse creates a sandbox in the project "course" and checks that the default project does not list it.
+func createInCourse(t *testing.T, c *harness.Cluster) {
 	t.Helper()
 	before := listed(t, c.Client())
 	course := c.Client().WithProject("course")
 	s, err := course.CreateSandbox(t.Context(), client.CreateSandboxRequest{TimeoutSeconds: 900})
-	if refusal == "" && err != nil || refusal != "" && (err == nil || !strings.Contains(err.Error(), refusal)) {
-		t.Errorf("create a sandbox in a project: %+v, %v; want error %q", s, err, refusal)
-	}
-	if in := listed(t, course); err == nil && (len(in) != 1 || in[0] != s.ID) || err != nil && len(in) != 0 {
-		t.Errorf("the project has %v", in)
+	if in := listed(t, course); err != nil || len(in) != 1 || in[0] != s.ID {
+		t.Errorf("the project has %v after a create: %v", in, err)
 	}
 	if after := listed(t, c.Client()); !slices.Equal(before, after) {
 		t.Errorf("the default project's sandboxes changed from %v to %v", before, after)
 	}
 }
 
-// createWithRules creates and kills a sandbox with outbound rules. If refusal is set, the create must fail with that text and leave no
-// sandbox.
-func createWithRules(t *testing.T, c *harness.Cluster, refusal string) {
+// createWithRules creates and kills a sandbox with outbound rules.
+func createWithRules(t *testing.T, c *harness.Cluster) {
 	t.Helper()
 	before := listed(t, c.Client())
 	s, err := c.Client().CreateSandbox(t.Context(), client.CreateSandboxRequest{Egress: client.EgressRules{Deny: []string{"192.0.2.7"}}})
 	if err == nil {
 		err = c.Client().KillSandbox(t.Context(), s.ID)
 	}
-	if refusal == "" && (err != nil || len(s.Egress.Deny) != 1) || refusal != "" && (err == nil || !strings.Contains(err.Error(), refusal)) {
-		t.Errorf("create a sandbox with outbound rules: %+v, %v; want error %q", s, err, refusal)
+	if err != nil || len(s.Egress.Deny) != 1 {
+		t.Errorf("create a sandbox with outbound rules: %+v, %v", s, err)
 	}
 	c.Wait("only the earlier sandboxes", func(context.Context) bool { return slices.Equal(before, listed(t, c.Client())) })
 }
@@ -172,21 +181,28 @@ func upgradeHost(t *testing.T, c *harness.Cluster, m *harness.Machine) {
 	})
 }
 
+// upgradeStopped stops every daemon, replaces every binary, and starts the server first.
+func upgradeStopped(t *testing.T, c *harness.Cluster) {
+	t.Helper()
+	others := slices.DeleteFunc(slices.Concat(c.Nodes, c.Proxies), func(m *harness.Machine) bool { return m == c.Server })
+	for _, m := range append(others, c.Server) {
+		m.Signal(os.Interrupt)
+		m.Use(harness.Binary(t))
+	}
+	c.Server.Again()
+	for _, m := range others {
+		m.Again()
+	}
+	c.Wait("all nodes", func(ctx context.Context) bool {
+		all, err := c.Client().ListNodes(ctx)
+		return err == nil && !slices.ContainsFunc(all, func(n client.Node) bool { return n.State != "ready" })
+	})
+}
+
 // joinCurrent adds a host with the binary under test.
 func joinCurrent(t *testing.T, c *harness.Cluster, name, role string) *harness.Machine {
 	t.Helper()
 	m := c.Lab.Machine(name)
 	m.Use(harness.Binary(t))
 	return c.Join(m, role)
-}
-
-// upgradedCluster returns a server, two nodes and a proxy whose upgrade is not finished, so that older nodes can join.
-func upgradedCluster(t *testing.T, s harness.Shape) *harness.Cluster {
-	t.Helper()
-	s.Nodes, s.Proxies, s.Program = 1, 0, harness.Release(t, harness.Release04)
-	c := harness.NewCluster(t, s)
-	upgradeHost(t, c, c.Server)
-	c.Nodes, c.Proxies = append(c.Nodes, joinCurrent(t, c, "node2", "node")), append(c.Proxies, joinCurrent(t, c, "proxy1", "proxy"))
-	upgradeHost(t, c, c.Nodes[0])
-	return c
 }

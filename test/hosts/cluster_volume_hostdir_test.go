@@ -13,7 +13,6 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"github.com/cloister-dev/cloister/client"
 	"github.com/cloister-dev/cloister/test/harness"
 )
 
@@ -166,26 +165,6 @@ func (c *hostDirs) subPath(t *testing.T, engine string) {
 	c.run(t, "sandbox", "resume", box)
 	c.want(t, box, read, engine)
 	c.run(t, "sandbox", "kill", box)
-}
-
-// TestHostDirectoriesWithLastRelease checks that neither an older server nor an older node ignores a host path or a subpath.
-func TestHostDirectoriesWithLastRelease(t *testing.T) {
-	c := &hostDirs{harness.NewCluster(t, harness.Shape{Nodes: 1, Program: harness.Release(t, harness.Release03)}), t.TempDir()}
-	c.run(t, "volume", "create", "data", "--shared")
-	c.fails(t, "too old", "volume", "create", "host", "--host-path", c.root)
-	c.fails(t, "too old", "sandbox", "create", "--volume", "data/sub:/data")
-	c.Server.Signal(os.Interrupt)
-	c.Server.Use(harness.Binary(t))
-	c.Server.Again()
-	var box client.Sandbox
-	harness.Eventually(t, func(ctx context.Context) (err error) {
-		box, err = c.Client().CreateSandbox(ctx, client.CreateSandboxRequest{Volumes: []client.VolumeMount{{Volume: "data", Path: "/data"}}})
-		return err
-	})
-	c.fails(t, "cannot offer host directories", "volume", "create", "host", "--host-path", c.root)
-	c.fails(t, "cannot mount a subpath", "sandbox", "create", "--volume", "data/sub:/data")
-	c.fails(t, "upgrade it", "sandbox", "mount", box.ID, "data:/data")
-	c.fails(t, "upgrade it", "sandbox", "unmount", box.ID, "/data")
 }
 
 // offer creates a volume from a new directory that is private to a user of the host. Its file sub/file contains the name.

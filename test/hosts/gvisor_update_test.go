@@ -93,14 +93,6 @@ func (u *gvisorUpdate) hasOlder(m *harness.Machine) bool {
 	})
 }
 
-func (u *gvisorUpdate) upgrade(m *harness.Machine) {
-	u.t.Helper()
-	m.Signal(os.Interrupt)
-	m.Use(u.program)
-	m.Again()
-	u.waitReady(u.Nodes[0])
-}
-
 func (u *gvisorUpdate) waitReady(m *harness.Machine) {
 	u.t.Helper()
 	u.Wait(m.Name+" to be ready", func(ctx context.Context) bool { return nodeState(ctx, u.Cluster, m) == "ready" })
@@ -166,8 +158,7 @@ func updateInPlace(u *gvisorUpdate) {
 	u.cli("sandbox", "snapshot", running, "--name", "before")
 	u.cli("sandbox", "pause", paused, cold)
 	u.cli("sandbox", "pause", "--files", files)
-	u.upgrade(u.Server)
-	u.upgrade(node)
+	upgradeStopped(u.t, u.Cluster)
 
 	u.wantOn(u.busy(), node, u.newer)
 	u.wantIntact(running, node)
@@ -220,12 +211,12 @@ func restartOutdated(u *gvisorUpdate, ids []string, paused string) {
 	}
 }
 
-// updateByMoves drains a node that was never upgraded, and then the node that took its sandboxes.
+// updateByMoves drains the upgraded node, and then the node that took its sandboxes.
 func updateByMoves(u *gvisorUpdate) {
 	running, paused := u.busy(), u.busy()
 	u.cli("sandbox", "snapshot", running, "--name", "before")
 	u.cli("sandbox", "pause", paused)
-	u.upgrade(u.Server)
+	upgradeStopped(u.t, u.Cluster)
 	for i := range 2 {
 		to := u.newNode(fmt.Sprintf("new%d", i))
 		drain(u.t, u.Cluster, u.Nodes[i])
@@ -236,10 +227,10 @@ func updateByMoves(u *gvisorUpdate) {
 	u.wantIntact(u.cli("sandbox", "create", "-t", "before"), u.Nodes[2])
 }
 
-// updateWithReplica loses the only node of the older release, and waits for the sentry to be deleted once nothing needs it.
+// updateWithReplica loses the only node with the older sentry, and waits for the sentry to be deleted once nothing needs it.
 func updateWithReplica(u *gvisorUpdate) {
 	id := u.busy()
-	u.upgrade(u.Server)
+	upgradeStopped(u.t, u.Cluster)
 	to := u.newNode("new")
 	u.cli("sandbox", "pause", id)
 	recoverOn(u, id, to)
@@ -258,7 +249,7 @@ func updateWithReplica(u *gvisorUpdate) {
 func updateWithBucket(u *gvisorUpdate) {
 	id := u.busy()
 	u.cli("sandbox", "pause", id)
-	u.upgrade(u.Server)
+	upgradeStopped(u.t, u.Cluster)
 	recoverOn(u, id, u.newNode("new"))
 	u.cli("sandbox", "kill", id)
 	u.Wait("an empty bucket", func(context.Context) bool {

@@ -8,7 +8,6 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
-	"sync"
 	"testing"
 
 	v1 "github.com/google/go-containerregistry/pkg/v1"
@@ -155,7 +154,7 @@ func TestImageSetOnQEMU(t *testing.T) {
 	set.start(c, "sibling", "engine", "qemu")
 }
 
-// TestImageSetUpgrade builds siblings with 0.4, in a mixed cluster, and after the upgrade is finished. It then damages one.
+// TestImageSetUpgrade builds siblings with 0.4, and before and after the upgrade is finished. It then damages one.
 func TestImageSetUpgrade(t *testing.T) {
 	t.Parallel()
 	c := harness.NewCluster(t, harness.Shape{AllInOne: true, Nodes: 1, Disk: "8G", XFS: true, Program: harness.Release(t, harness.Release04)})
@@ -175,18 +174,14 @@ func TestImageSetUpgrade(t *testing.T) {
 	paused := set.startOn(c, "old", server)
 	mustRun(t, server, "sandbox", "pause", paused)
 
-	upgradeHost(t, c, server)
+	upgradeStopped(t, c)
 	if build("mixed") {
-		t.Error("an image has the new format beside an old node")
+		t.Error("an image has the new format before the upgrade is finished")
 	}
 	set.startOn(c, "mixed", node)
-	out, code := try(t, server, "upgrade", "--finish")
-	hasAll(t, out, code, 6, "first upgrade or remove", node.Name)
-	upgradeHost(t, c, node)
-	hasAll(t, mustRun(t, server, "status")+mustRun(t, server, "upgrade", "--check-downgrade", "0.4"), 0, 0, "hash whole images", "affects no object")
+	hasAll(t, mustRun(t, server, "status"), 0, 0, "hash whole images")
 	mustRun(t, server, "upgrade", "--finish")
 	upgradeHost(t, c, server) // the format must survive a restart
-	wantNodeRefused(t, c, c.Lab.Machine("late"))
 
 	if !build("newer") || !build("newest") {
 		t.Error("an image has the old format after the upgrade")
@@ -207,24 +202,6 @@ func TestImageSetUpgrade(t *testing.T) {
 	upgradeHost(t, c, node)
 	c.Wait("the scrub", func(context.Context) bool { return len(node.LogLines("image damaged", 1)) > 0 })
 	set.startOn(c, "newest", node)
-}
-
-// wantNodeRefused checks that the node of an old release cannot register, and logs why.
-func wantNodeRefused(t *testing.T, c *harness.Cluster, m *harness.Machine) {
-	t.Helper()
-	mustRun(t, m, "join", c.Server.Addr.String(), "--no-start", "--node-name", m.Name, "--token", c.Token("node").Text)
-	ctx, cancel := context.WithCancel(t.Context())
-	var running sync.WaitGroup
-	defer running.Wait()
-	defer cancel()
-	log, program := filepath.Join(m.Dir, "node.log"), harness.Release(t, harness.Release04)
-	running.Go(func() {
-		m.Run(ctx, "sh", "-c", `exec "$0" node --data-dir "$1" --pool-min 0 --pool-max 0 >"$2" 2>&1`, program, m.DataDir(), log)
-	})
-	c.Wait("the refusal", func(context.Context) bool {
-		text, _ := os.ReadFile(log)
-		return strings.Contains(string(text), "install 0.5.0 or later")
-	})
 }
 
 // imageDir returns where a host stores the image of a template.

@@ -238,15 +238,10 @@ func TestRolloutNoticesLostSandbox(t *testing.T) {
 
 // TestRolloutSkipsHosts checks that the plan names each host that cannot be upgraded, and that the others are upgraded.
 func TestRolloutSkipsHosts(t *testing.T) {
-	c := upgradedCluster(t, harness.Shape{})
+	c := harness.NewCluster(t, harness.Shape{Nodes: 2, Proxies: 1})
 	c.Server.Detach()
 	c.Proxies[0].Detach()
 	c.Nodes[1].Signal(os.Interrupt)
-	for _, role := range []string{"node", "proxy"} {
-		old := c.Lab.Machine("old" + role)
-		old.Use(harness.Released(t))
-		c.Join(old, role)
-	}
 	c.Wait("node1 to reconnect", func(ctx context.Context) bool {
 		n, err := c.Node(ctx, c.Nodes[0])
 		return err == nil && n.State == "ready"
@@ -254,8 +249,8 @@ func TestRolloutSkipsHosts(t *testing.T) {
 	first := versionOn(t, c.Server)
 	good, next := harness.Variant(t, t.TempDir(), "c")
 	out, code := upgradeOn(t, c.Server, "--to", good)
-	hasAll(t, out, code, 6, "oldproxy proxy", "cannot receive a binary", "node1 node", "in the foreground", "node2 node "+first+" skipped: it is not connected",
-		"oldnode node", "cannot receive a binary", "server sending the binary", "cannot upgrade 4 of 6 hosts")
+	hasAll(t, out, code, 6, "node1 node", "in the foreground", "node2 node "+first+" skipped: it is not connected",
+		"server sending the binary", "cannot upgrade 2 of 4 hosts")
 	wantVersion(t, next, c.Server, c.Proxies[0])
 	wantVersion(t, first, c.Nodes[0])
 }

@@ -15,7 +15,7 @@ import (
 	"github.com/cloister-dev/cloister/test/harness"
 )
 
-// TestReleasedClusterGrows upgrades the server of each release and adds two more, while sandboxes run and a node still has the old version.
+// TestReleasedClusterGrows upgrades the clusters of old releases and adds two servers, while sandboxes run.
 func TestReleasedClusterGrows(t *testing.T) {
 	for _, commit := range []string{harness.Release01, harness.Release02} {
 		t.Run(commit, func(t *testing.T) { growFrom(t, harness.Release(t, commit)) })
@@ -30,31 +30,17 @@ func growFrom(t *testing.T, old string) {
 	for _, s := range boxes {
 		work(t, c, founder, s.ID)
 	}
-	upgrade := func(m *harness.Machine) {
-		m.Signal(os.Interrupt)
-		m.Use(harness.Binary(t))
-		m.Again()
-	}
-	upgrade(founder)
+	upgradeStopped(t, c)
 	for _, name := range []string{"server2", "server3"} {
 		m := c.Lab.Machine(name)
 		m.Use(harness.Binary(t))
 		c.Servers = append(c.Servers, c.Join(m, "server"))
 	}
 	c.Leader()
-	if all := persist(t, c.Client().ListServers); len(all.Warnings) != 1 || !strings.HasSuffix(all.Warnings[0], "upgrade them: "+node.Name) {
-		t.Errorf("warnings with an old node: %q", all.Warnings)
-	}
-	// The old node knows only the first server, which passes it on to the leader.
 	stepDownTo(t, c, c.Servers[1])
 	awaitWork(t, c.Server, boxes[1].ID)
 	pinnedSandbox(t, c, "", node)
 
-	upgrade(node)
-	c.Wait("no warning", func(ctx context.Context) bool {
-		all, err := c.Client().ListServers(ctx)
-		return err == nil && len(all.Warnings) == 0
-	})
 	stepDownTo(t, c, founder)
 	founder.Signal(syscall.SIGKILL)
 	c.Leader()

@@ -80,7 +80,7 @@ func TestSharedMemory(t *testing.T) {
 	}
 }
 
-// TestUpgradeFinish checks that the last release reads this one's checkpoints until the upgrade is finished.
+// TestUpgradeFinish checks that the cluster of an old release shares memory once its upgrade is finished.
 func TestUpgradeFinish(t *testing.T) {
 	old := harness.Release(t, harness.Release02)
 	c := harness.NewCluster(t, harness.Shape{AllInOne: true, Nodes: 1, Programs: []string{workloadDir}, Program: old})
@@ -102,13 +102,6 @@ func TestUpgradeFinish(t *testing.T) {
 	}
 	pauseAcross(harness.Binary(t), server, node)
 	hasAll(t, mustRun(t, server, "status"), 0, 0, "cloister upgrade --finish")
-	pauseAcross(old, node, server)
-	pauseAcross(harness.Binary(t), server)
-	c.Wait("the old node", func(ctx context.Context) bool { return nodeState(ctx, c, node) == "ready" })
-	out, code := try(t, server, "upgrade", "--finish")
-	hasAll(t, out, code, 6, "first upgrade or remove", node.Name)
-
-	pauseAcross(harness.Binary(t), node)
 	c.Wait("the upgrade to finish", func(context.Context) bool { _, code := try(t, server, "upgrade", "--finish"); return code == 0 })
 	pauseAcross(harness.Binary(t), server) // the format must survive a restart
 	pauseAcross("")

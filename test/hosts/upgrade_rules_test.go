@@ -11,7 +11,7 @@ import (
 	"github.com/cloister-dev/cloister/test/harness"
 )
 
-// TestOutboundRulesAcrossReleases checks the address rules of running sandboxes after an upgrade of their node, a crash and a downgrade.
+// TestOutboundRulesAcrossReleases checks the address rules of running sandboxes after an upgrade of their node, a crash and a rollback.
 // Two sandboxes have equal rules.
 func TestOutboundRulesAcrossReleases(t *testing.T) {
 	old := harness.Release(t, harness.LastRelease())
@@ -51,5 +51,5 @@ func TestOutboundRulesAcrossReleases(t *testing.T) {
 	restart(harness.Binary(t), os.Kill)
 	check("after a crash")
 	restart(old, os.Interrupt)
-	check("after the downgrade")
+	check("after the rollback")
 }

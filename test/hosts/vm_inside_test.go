@@ -138,9 +138,6 @@ func TestVMInside(t *testing.T) {
 	if v, err = d.Client().GetVM(t.Context(), "web"); err != nil {
 		t.Fatal(err)
 	}
-	if out, _ := d.CLI(t.Context(), "upgrade", "--check-downgrade", "0.4"); !strings.Contains(out, "first tokens") {
-		t.Errorf("the downgrade check omits the rotation: %s", out)
-	}
 
 	d.Signal(syscall.SIGKILL)
 	d.Up()

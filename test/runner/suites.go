@@ -171,7 +171,7 @@ func sandboxParts() []part {
 			tier: tierIntegration, paths: []string{"test/hosts/..."}, timeout: hostTimeout,
 			first: []string{"TestStorm", "TestMatrix"}, alone: []string{"TestCrowdWakes"},
 		},
-		{tier: tierFull, paths: []string{"test/hosts/ssh"}, tests: []string{"TestSSHOnQEMU", "TestSSHOnAReleasedNode"}, weight: twoCPUs, timeout: 25 * time.Minute},
+		{tier: tierFull, paths: []string{"test/hosts/ssh"}, tests: []string{"TestSSHOnQEMU", "TestSSHWithTheOldestAgent"}, weight: twoCPUs, timeout: 25 * time.Minute},
 		{tier: tierFull, paths: []string{"test/hosts/matrix"}, tests: []string{"TestMillionFiles"}, weight: twoCPUs, timeout: time.Hour},
 		{
 			tier: tierFull, paths: []string{"test/hosts", "internal/engine/gvisor", "internal/image"}, tag: "hosts", timeout: 20 * time.Minute,
@@ -287,10 +287,10 @@ func upgradeParts() []part {
 			tier: tierFull, paths: []string{"test/hosts", "test/hosts/systemd"}, weight: twoCPUs, timeout: time.Hour,
 			tests: []string{
 				"TestRolloutOnOneHost", "TestRolloutOfACluster", "TestRolloutNoticesLostSandbox", "TestRolloutSkipsHosts", "TestRolloutOfUnits",
-				"TestInstallRollsBack", "TestInstallRollsBackUnits", "TestUpgradeFinish", "TestDowngrade", "TestGVisorUpdate",
-				"TestReleasedClusterGrows", "TestInstallGrowsReleasedCluster", "TestVMOnAReleasedNode", "TestRolloutSurvivesPowerLoss",
-				"TestOlderDataOpens", "TestOlderObjectsOpen", "TestCARotationWithOldestRelease", "TestClusterUpgradeHostByHost",
-				"TestReleasedSandboxesFollowNameServers", "TestHostDirectoriesWithLastRelease", "TestLeanBinaryStrandsNothing",
+				"TestInstallRollsBack", "TestInstallRollsBackUnits", "TestUpgradeFinish", "TestGVisorUpdate",
+				"TestReleasedClusterGrows", "TestInstallGrowsReleasedCluster", "TestRolloutSurvivesPowerLoss",
+				"TestOlderDataOpens", "TestOlderObjectsOpen", "TestOlderClustersOpen",
+				"TestReleasedSandboxesFollowNameServers", "TestLeanBinaryStrandsNothing",
 				"TestImageSetUpgrade", "TestGrantsDuringAnUpgrade",
 			},
 		},

@@ -122,9 +122,6 @@ func statusTable(w io.Writer, st client.Status, now client.UtilizationSample) {
 		return // nodes do not belong to a project
 	}
 	command.Row(w, "nodes", counts(st.Nodes))
-	if len(st.Behind) > 0 {
-		command.Row(w, "to upgrade", strings.Join(st.Behind, ", ")+": until then, members keep the broader permissions of their version")
-	}
 	inProjectRows(w, &st)
 	resource := func(name string, part func(client.Resources) string) {
 		text := part(st.Allocated) + " of " + part(st.Capacity) + " admitted, with overcommit"

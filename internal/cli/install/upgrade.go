@@ -21,9 +21,8 @@ import (
 )
 
 type upgradeFlags struct {
-	to, downgrade string
+	to            string
 	yes, dryRun   bool
-	checks        bool
 	noBackup      bool
 	finish        bool
 	healthTimeout time.Duration
@@ -56,7 +55,6 @@ func (ic commands) upgradeCommand() *cobra.Command {
 		Example: "  sudo cloister upgrade --to ./cloister --dry-run\n  sudo cloister upgrade --to ./cloister\n  sudo cloister upgrade --finish",
 		Args:    command.Exactly(0, "no arguments"),
 		RunE: func(c *cobra.Command, _ []string) error {
-			f.checks = c.Flags().Changed("check-downgrade")
 			return ic.runUpgrade(c.Context(), &f)
 		},
 	}
@@ -67,9 +65,8 @@ func (ic commands) upgradeCommand() *cobra.Command {
 	daemoncmd.WaitCommandsFlag(c, &f.waitCommands)
 	healthTimeoutFlag(c, &f.healthTimeout)
 	c.Flags().BoolVar(&f.finish, "finish", false, "start writing this release's checkpoint and image formats, which earlier releases cannot fully use")
-	c.Flags().StringVar(&f.downgrade, "check-downgrade", "", "list what a downgrade to this `release` would affect, and exit with code 6 if there is anything")
-	c.MarkFlagsOneRequired("to", "finish", "check-downgrade")
-	c.MarkFlagsMutuallyExclusive("finish", "to", "check-downgrade")
+	c.MarkFlagsOneRequired("to", "finish")
+	c.MarkFlagsMutuallyExclusive("finish", "to")
 	c.MarkFlagsMutuallyExclusive("finish", "dry-run")
 	return c
 }
@@ -129,9 +126,6 @@ func (ic commands) runUpgrade(ctx context.Context, f *upgradeFlags) error {
 	}
 	if f.finish {
 		return ic.finishUpgrade(ctx)
-	}
-	if f.checks {
-		return ic.checkDowngrade(ctx, f.downgrade)
 	}
 	return ic.upgradeTo(ctx, f)
 }
@@ -218,27 +212,4 @@ func (ic commands) finishUpgrade(ctx context.Context) error {
 	return ic.Print(map[string]int{"checkpoint_format": types.CheckpointFormat, "image_format": types.ImageFormat}, func(w io.Writer) {
 		command.Row(w, "the upgrade is finished: new checkpoints share memory, and pulls hash only new data")
 	})
-}
-
-func (ic commands) checkDowngrade(ctx context.Context, release string) error {
-	cfg := daemoncmd.TargetSettings(ic.App)
-	cfg.DataDir = ic.Target.DataDir // also if the settings are invalid
-	losses, err := upgrade.CheckDowngrade(ctx, cfg, release)
-	if errors.Is(err, errdefs.ErrInvalid) {
-		return &command.UsageError{Err: err}
-	} else if err != nil {
-		return err
-	}
-	if len(losses) == 0 {
-		return ic.Print(losses, func(w io.Writer) { command.Row(w, "a downgrade to "+release+" affects no object") })
-	}
-	if err := ic.Print(losses, func(w io.Writer) {
-		command.Row(w, "KIND", "PROJECT", "NAME", "EFFECT")
-		for _, l := range losses {
-			command.Row(w, l.Kind, command.OrDash(l.Project), command.OrDash(l.Name), l.Effect)
-		}
-	}); err != nil {
-		return err
-	}
-	return &command.StateError{Err: fmt.Errorf("a downgrade to %s affects the listed objects: change or delete them first", release)}
 }

@@ -26,9 +26,6 @@ const CapabilityGVisorKVM = "kvm_platform"
 // Compatibility returns the properties that a checkpoint created on the node depends on.
 func (n *Node) Compatibility() *Compatibility {
 	m := &Compatibility{Architecture: n.Architecture, CPUFeatures: slices.Sorted(slices.Values(n.CPUFeatures)), Level: n.Level, GVisorKVM: n.GVisorKVM}
-	if n.Has(FeatureOwnTokens) { // its checkpoints contain secrets that an older node cannot protect
-		m.Needs = m.Needs.With(FeatureOwnTokens)
-	}
 	if len(n.Engines) > 0 {
 		m.Engine, m.EngineVersion = n.Engines[0], n.EngineVersions[n.Engines[0]]
 	}
@@ -55,31 +52,9 @@ func (m *Compatibility) Needing(f Feature) *Compatibility {
 	return &own
 }
 
-// WithRules returns the properties that a sandbox with the given outbound rules depends on. m may be nil.
-func (m *Compatibility) WithRules(rules *EgressRules) *Compatibility {
-	if !rules.NeedFilter() {
-		return m
-	}
-	return m.Needing(FeatureEgressRules)
-}
-
 // ForBoot returns the properties that a sandbox depends on when it boots from saved files only.
 func (m *Compatibility) ForBoot() *Compatibility {
-	boot := &Compatibility{Architecture: m.Architecture}
-	if m.Needs.Contains(FeatureOwnTokens) {
-		return boot.Needing(FeatureOwnTokens)
-	}
-	return boot
-}
-
-// Public returns the properties of a template's checkpoint, which contains no secrets.
-func (m *Compatibility) Public() *Compatibility {
-	if m == nil {
-		return nil
-	}
-	public := *m
-	public.Needs = m.Needs.Without(FeatureOwnTokens)
-	return &public
+	return &Compatibility{Architecture: m.Architecture}
 }
 
 // Needing returns the properties of a request that requires only a feature.

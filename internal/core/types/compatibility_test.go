@@ -32,13 +32,6 @@ func TestCompatibilityCanRestore(t *testing.T) {
 			t.Errorf("%s: %v, %q", tt.name, tt.at.CanRestore(made), got)
 		}
 	}
-	old, current := new(Node).Compatibility(), (&Node{Level: CurrentLevel}).Compatibility()
-	if got := old.Mismatch(current); old.CanRestore(current) || old.CanRestore(current.ForBoot()) || !strings.Contains(got, "earlier version") {
-		t.Errorf("a node that cannot protect secrets accepts the checkpoint: %q", got)
-	}
-	if !current.CanRestore(old) || !old.CanRestore(current.Public()) || !(&Node{Level: 2}).Compatibility().CanRestore(current) {
-		t.Error("rejected although the level is sufficient or irrelevant")
-	}
 	if !made.CanRestore(nil) {
 		t.Error("a checkpoint without compatibility data is rejected")
 	}

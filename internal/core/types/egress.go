@@ -172,7 +172,7 @@ func (r *EgressRules) InjectionRevision() string {
 // DeniesAll reports whether the rules deny every destination that they do not allow.
 func (r *EgressRules) DeniesAll() bool { return r != nil && slices.Contains(r.Deny, AllTraffic) }
 
-// NeedFilter reports whether the rules differ from having no internet access. Nodes of earlier versions can enforce only that.
+// NeedFilter reports whether the rules differ from having no internet access.
 func (r *EgressRules) NeedFilter() bool {
 	return r != nil && (len(r.Allow) > 0 || !r.DeniesAll() || r.Revision != "")
 }

@@ -15,46 +15,31 @@ type Level int
 const (
 	// CurrentLevel is the level of this build.
 	CurrentLevel Level = 7
+	// OldestLevel is the level of the previous release, OldestRelease. A server refuses the hosts of earlier ones.
+	OldestLevel Level = 6
+	// OldestRelease is the first release of OldestLevel.
+	OldestRelease = "0.6.0"
 	// AgentLevel is the level of the newest change to the guest agent for which operators should update their templates.
 	AgentLevel Level = 7
 	// ClusterLevel is the level of the newest feature that needs a finished upgrade.
 	ClusterLevel Level = 5
-	// ClusterRelease is the first release of ClusterLevel.
-	ClusterRelease = "0.5.0"
 )
 
 // Feature is something that the hosts of some supported release lack.
 type Feature uint8
 
-// The features. Append new ones, because records store their numbers. Those that Cluster.Allows or Cluster.Finished checks need a finished
-// upgrade, because they rule out a return to an older release.
+// The features that need a finished upgrade, because they rule out a return to an older release. Cluster.Allows checks them.
 const (
-	FeatureEgressRules Feature = iota
-	FeatureBuildStages
-	FeatureBuildEnv
-	FeatureRecoveryPoints
-	FeatureStartup
-	FeatureSubPaths
-	FeatureOwnTokens
-	FeatureEncryptedCopies
-	FeatureTokenHolders
-	FeatureTerms
-	FeatureSetMetadata
-	FeatureListImages
-	FeatureLiveMount
-	FeatureUnmount
-	FeatureCauses
-	FeatureIncrementalCheckpoints
+	FeatureIncrementalCheckpoints Feature = iota + 15
 	FeatureBucketImages
 	FeatureChunkDigests
 	FeatureGrants
 	FeatureHiddenImageNames
+)
 
-	FeatureDockerMode
-	FeatureResize
-	FeatureSystemd
-
-	FeatureDockerService
+// The features of nodes. Append new ones: records store their numbers, and those of older records have other meanings.
+const (
+	FeatureDockerService Feature = iota + 23
 	FeatureGPUs
 	FeatureModifiers
 	FeatureBuildLogins
@@ -67,33 +52,11 @@ var features = [...]struct {
 	level   Level
 	without string
 }{
-	FeatureOwnTokens:       {2, "cannot protect the sandbox's tokens and checkpoint copies"},
-	FeatureEncryptedCopies: {2, "cannot read encrypted copies in the bucket"},
-
-	FeatureEgressRules:            {3, "cannot enforce outbound rules"},
-	FeatureBuildStages:            {3, "cannot build this template"},
-	FeatureTokenHolders:           {3, "rejects tokens that are bound to a holder"},
-	FeatureTerms:                  {3, "accepts the commands of a deposed leader"},
-	FeatureSetMetadata:            {3, "cannot change the metadata of a sandbox"},
-	FeatureListImages:             {3, "cannot list its images"},
 	FeatureIncrementalCheckpoints: {3, "cannot read checkpoints that share files"},
 	FeatureBucketImages:           {3, "cannot fetch an evicted image from the bucket"},
-
-	FeatureRecoveryPoints: {4, "has no recovery points"},
-	FeatureStartup:        {4, "cannot run the template's start command at boot"},
-	FeatureSubPaths:       {4, "cannot mount a subpath of a volume"},
-	FeatureLiveMount:      {4, "cannot mount a volume in a running sandbox"},
-	FeatureResize:         {4, "cannot resize or reboot a sandbox"},
-
-	FeatureBuildEnv:         {5, "would give build-only variables to sandboxes"},
-	FeatureUnmount:          {5, "cannot remove a mount"},
-	FeatureCauses:           {5, "stores no causes, and cannot take over an ended sandbox"},
-	FeatureChunkDigests:     {5, "cannot fetch an image by the digest of its chunk list"},
-	FeatureGrants:           {5, "presents no grants to its peers"},
-	FeatureHiddenImageNames: {5, "cannot fetch an image whose name in the bucket hides its digest"},
-
-	FeatureDockerMode: {6, "cannot build in the image mode docker"},
-	FeatureSystemd:    {6, "cannot run systemd"},
+	FeatureChunkDigests:           {5, "cannot fetch an image by the digest of its chunk list"},
+	FeatureGrants:                 {5, "presents no grants to its peers"},
+	FeatureHiddenImageNames:       {5, "cannot fetch an image whose name in the bucket hides its digest"},
 
 	FeatureDockerService: {7, "cannot start Docker without the image's other services"},
 	FeatureGPUs:          {7, "knows no GPUs"},
@@ -123,6 +86,35 @@ func (n *Node) Require(f Feature) error {
 	return errdefs.Unsupportedf("node %s %s", n.Name, f.Missing())
 }
 
+// ErrTooOld returns the error for a host of a release before OldestRelease. It is ErrDenied.
+func ErrTooOld(version string) error {
+	return errdefs.Deniedf("this host runs version %.64q, and the server works only with %s or later: install the server's version on it and restart it. "+
+		"To upgrade a whole cluster, first upgrade all hosts to %[2]s, or stop every daemon, replace every binary and start the servers first", version, OldestRelease)
+}
+
+// Formats returns the checkpoint format and the image format that a cluster of the level writes.
+func (l Level) Formats() (checkpoints, images int64) {
+	checkpoints, images = 1, 1
+	if l.Has(FeatureIncrementalCheckpoints) {
+		checkpoints = CheckpointFormat
+	}
+	if l.Has(FeatureChunkDigests) {
+		images = ImageFormat
+	}
+	return checkpoints, images
+}
+
+// FinishedLevelOf returns the finished level of a cluster whose store has only these formats, as before 0.6.
+func FinishedLevelOf(checkpoints, images int64) Level {
+	switch {
+	case images > 1:
+		return FeatureChunkDigests.Level()
+	case checkpoints > 1:
+		return FeatureIncrementalCheckpoints.Level()
+	}
+	return 0
+}
+
 // Features is a set of features.
 type Features uint64
 
@@ -131,9 +123,6 @@ func (s Features) Contains(f Feature) bool { return s&(1<<f) != 0 }
 
 // With returns the set with f.
 func (s Features) With(f Feature) Features { return s | 1<<f }
-
-// Without returns the set without f.
-func (s Features) Without(f Feature) Features { return s &^ (1 << f) }
 
 // firstAbove returns the first feature of the set that hosts of a level lack.
 func (s Features) firstAbove(l Level) (Feature, bool) {

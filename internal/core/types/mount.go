@@ -30,11 +30,3 @@ func CleanSubPath(text string) (string, error) {
 	}
 	return path.Clean("/" + text)[1:], nil
 }
-
-// WithMounts returns the properties that a sandbox with the given volumes depends on. m may be nil.
-func (m *Compatibility) WithMounts(mounts []VolumeMount) *Compatibility {
-	if !slices.ContainsFunc(mounts, func(v VolumeMount) bool { return v.SubPath != "" }) {
-		return m
-	}
-	return m.Needing(FeatureSubPaths)
-}

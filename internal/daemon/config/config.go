@@ -122,8 +122,6 @@ type Config struct {
 	ReservedMemory      Size          `name:"reserved-memory" common:"yes" help:"host memory that is never available to sandboxes"`
 	ReservedDisk        Size          `name:"reserved-disk" help:"minimum free disk space; the project that reaches it gets no new sandboxes, snapshots or uploads, and its writers are frozen; other projects may use part of it"`
 
-	AllowInsecureSandboxes bool `name:"allow-insecure-sandboxes" help:"for old clients that send no access token: POST /sandboxes without secure: true creates a sandbox in which anyone who knows its ID can run commands, as in version 0.1 (roles with a server only)"`
-
 	DefaultEngine     string   `name:"default-engine" help:"engine of the sandboxes whose request, template and project select none: gvisor, qemu or container; only the server's value applies"`
 	RequireKVM        bool     `name:"require-kvm" help:"start no VM and no sandbox of the qemu engine on a node without KVM, where emulation is slow and is no security boundary; unless it is set to false explicitly, a node that several projects share starts none either; only the server's value applies"`
 	ContainerProjects []string `name:"container-projects" help:"trusted projects that may use the container engine on this node, which then serves no other project; empty disables the engine"`
@@ -135,7 +133,7 @@ type Config struct {
 	OvercommitCPU      float64 `name:"overcommit-cpu" help:"CPU overcommit ratio: sandbox CPUs admitted per host CPU; idle sandboxes use no CPU time"`
 	OvercommitMemory   float64 `name:"overcommit-memory" help:"memory overcommit ratio, relative to host memory minus reserved-memory; 1 disables overcommit"`
 	OvercommitDisk     float64 `name:"overcommit-disk" help:"disk overcommit ratio, relative to free disk space minus reserved-disk; 1 disables overcommit"`
-	OvercommitVMMemory float64 `name:"overcommit-vm-memory" help:"memory overcommit ratio for running VMs, within overcommit-memory; 0 means 1, or no separate limit on a node that was upgraded from version 0.2"`
+	OvercommitVMMemory float64 `name:"overcommit-vm-memory" help:"memory overcommit ratio for running VMs, within overcommit-memory; 0 means 1"`
 
 	SchedulerStrategy        string        `name:"scheduler-strategy" group:"Scheduling" help:"placement strategy: spread (least loaded node), binpack (fullest node that fits), round_robin, or sticky (the node last used for the sandbox's sticky key); SIGHUP reloads the scheduler settings"`
 	SchedulerSample          int           `name:"scheduler-sample" help:"number of eligible nodes that the scheduler scores for each sandbox"`

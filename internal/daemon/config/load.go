@@ -175,6 +175,10 @@ func apply(set *pflag.FlagSet, text []byte) error {
 	for _, name := range slices.SortedFunc(maps.Keys(keys), func(a, b string) int { return cmp.Compare(keys[a].Line, keys[b].Line) }) {
 		node := keys[name]
 		f := set.Lookup(name)
+		if name == removedSetting {
+			warnRemoved()
+			continue
+		}
 		if f == nil {
 			problems = append(problems, fmt.Errorf("line %d: unknown setting %q; %s", node.Line, name, nearest(set, name)))
 			continue
@@ -187,6 +191,13 @@ func apply(set *pflag.FlagSet, text []byte) error {
 		problems = append(problems, assign(f, fmt.Sprintf("line %d: setting %s", node.Line, name), to))
 	}
 	return errors.Join(problems...)
+}
+
+// removedSetting is ignored in files, so that the daemon starts after an upgrade or a restore.
+const removedSetting = "allow-insecure-sandboxes"
+
+func warnRemoved() {
+	_, _ = fmt.Fprintf(os.Stderr, "cloister: the setting %s no longer exists, and is ignored: every new sandbox needs its access token\n", removedSetting)
 }
 
 // onlyDocument returns the keys of a file, which must contain at most one YAML document.

@@ -47,7 +47,13 @@ func ReadStart(dataDir string) (Start, error) {
 	if err != nil {
 		return Start{}, fmt.Errorf("read the settings of the last start: %w; delete %s to start without them", err, name)
 	}
-	s.Flags = slices.DeleteFunc(s.Flags, func(flag string) bool { return nameOf(flag) == "--data-dir" })
+	s.Flags = slices.DeleteFunc(s.Flags, func(flag string) bool {
+		removed := nameOf(flag) == "--"+removedSetting
+		if removed {
+			warnRemoved()
+		}
+		return removed || nameOf(flag) == "--data-dir"
+	})
 	return s, nil
 }
 

@@ -83,7 +83,7 @@ func versionOf(ctx context.Context, path string) (string, error) {
 	case os.IsPermission(err):
 		return "", errdefs.Invalidf("%s is not executable: run `chmod +x` on it, on a file system without noexec", path)
 	case strings.Contains(stderr.String(), "unknown "):
-		return "", errdefs.Invalidf("%s is version 0.2 or earlier: to downgrade, replace the binary on each host and restart it", path)
+		return "", errdefs.Invalidf("%s is version 0.2 or earlier, and downgrades are not supported", path)
 	case err != nil:
 		return "", errdefs.Invalidf("%s does not run on this host: %v %.200s", path, err, strings.TrimSpace(stderr.String()))
 	case !semver.IsValid("v" + version):

@@ -127,7 +127,7 @@ func decide(h Host, to Binary) Step {
 		h.Obstacle = ""
 		return Step{h, ActionNone}
 	case semver.Compare("v"+h.Version, "v"+to.Version) > 0:
-		h.Obstacle = "it runs a newer version: to downgrade it, replace its binary and restart it"
+		h.Obstacle = "it runs a newer version, and downgrades are not supported"
 	case h.Obstacle == "":
 		return Step{h, ActionUpgrade}
 	}

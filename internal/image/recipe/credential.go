@@ -44,16 +44,6 @@ func (s Step) Variables() map[string]string {
 	return env
 }
 
-// SetsBuildOnly reports whether the step sets a variable for which IsBuildOnly is true.
-func (s Step) SetsBuildOnly(retain string) bool {
-	for name, value := range s.Variables() {
-		if IsBuildOnly(name, value, retain) {
-			return true
-		}
-	}
-	return false
-}
-
 // SetsLogin reports whether the step sets a variable to a URL with a password.
 func (s Step) SetsLogin() bool {
 	return s.Type == Env && slices.ContainsFunc(s.Args, urlLogin.MatchString)

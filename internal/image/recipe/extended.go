@@ -8,7 +8,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 )
 
-// The types of step that only Dockerfiles produce. They need types.FeatureBuildStages.
+// The types of step that only Dockerfiles produce.
 const (
 	// Stage starts again from an image. Its arguments are a name and the image's sources; without sources it uses the build's base. The
 	// last stage becomes the template.
@@ -32,11 +32,6 @@ const (
 	// copyArgs and runArgs are the numbers of arguments of Copy and Run.
 	copyArgs, runArgs = 4, 2
 )
-
-// IsExtended reports whether a step type is one of the above.
-func IsExtended(stepType string) bool {
-	return slices.Contains([]string{Stage, CopyFrom, Unpack, RunMount}, stepType)
-}
 
 // HasUpload reports whether FilesHash names an upload.
 func (s Step) HasUpload() bool { return s.Type == Copy || s.Type == Unpack }

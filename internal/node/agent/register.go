@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"log/slog"
-	"slices"
 
 	"connectrpc.com/connect"
 
@@ -33,12 +32,11 @@ func (a *reporter) register(ctx context.Context) (*registration, error) {
 		return nil, err
 	}
 	caps, c, withdrawals := a.guests.engine.Caps(), &a.cfg, a.withdrawals.Load()
-	rights, legacy := types.CurrentLevel.Legacy()
 	req := &nodev1.RegisterRequest{
 		NodeId: string(a.node), Name: c.Name, Version: c.Version, Architecture: c.Architecture, Kernel: c.Kernel,
-		Engines:  []*nodev1.Engine{{Name: caps.Name, Version: caps.Version, Capabilities: append(slices.Clone(caps.Capabilities), legacy...)}},
+		Engines:  []*nodev1.Engine{{Name: caps.Name, Version: caps.Version, Capabilities: caps.Capabilities}},
 		Capacity: wire.ResourcesToWire(a.journal.Totals().Capacity), Labels: c.Labels, MissingEngines: c.MissingEngines, Projects: c.Projects.Names(),
-		Address: c.address(), CpuFeatures: c.CPUFeatures, Machine: wire.ResourcesToWire(a.machine), Level: int32(types.CurrentLevel), Rights: rights,
+		Address: c.address(), CpuFeatures: c.CPUFeatures, Machine: wire.ResourcesToWire(a.machine), Level: int32(types.CurrentLevel),
 	}
 	for _, e := range c.Engines {
 		req.Engines = append(req.Engines, &nodev1.Engine{Name: e.Name, Version: e.Version, Capabilities: e.Capabilities})

@@ -101,20 +101,6 @@ func TestRulesOfTemplatesAndWorkshops(t *testing.T) {
 		const injected = `"deny":["0.0.0.0/0"],"inject_hosts":["a.test"]}`
 		id := x.wantRules(t, `{"allow":["a.test"],`+injected, "POST /v1/sandboxes", `{"template":"app","egress":{"headers":{"a.test":{"Key":"v"}}}}`)
 		x.wantRules(t, `{"allow":["a.test","b.test"],`+injected, "PATCH /v1/sandboxes/"+id+"/egress", allowOnly("b.test"))
-
-		// An old node would give a build or a VM internet access.
-		c.Node.Level = 2
-		c.Join(t, c.Node)
-		const closed = `{"deny":["0.0.0.0/0"]}`
-		for request, body := range map[string]string{
-			"POST /v1/templates": `{"name":"app","sources":["debian:bookworm"]}`, "PUT /v1/vms/web/egress": closed,
-			"POST /v1/vms": `{"name":"new","image":"disk","no_password":true,"egress":` + closed + `}`,
-		} {
-			method, path, _ := strings.Cut(request, " ")
-			if w := x.do(method, path, body); !strings.Contains(w.Body.String(), "outbound rules: upgrade it") {
-				t.Errorf("%s: %d %s", request, w.Code, w.Body)
-			}
-		}
 	})
 }
 

@@ -7,7 +7,6 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/cloister-dev/cloister/internal/core/types"
 	agentv1 "github.com/cloister-dev/cloister/internal/rpc/gen/agent/v1"
 )
 
@@ -87,13 +86,4 @@ func TestOldNodeGetsNoBuildOnlyVariables(t *testing.T) {
 	cluster.Join(t, cluster.Node)
 	const body = `{"fromImage":"a","steps":[{"type":"ENV","args":["INDEX","https://ada:made-up@a.test"]}]}`
 	c.expect(t, http.StatusServiceUnavailable, "POST", "/v2"+c.announceBuild(t, "app").path(), body)
-	cluster.Node.Level = 2
-	cluster.Join(t, cluster.Node)
-	for retain, want := range map[string]int{types.BuildEnvAll: http.StatusAccepted, "": http.StatusServiceUnavailable, types.BuildEnvNonSecret: http.StatusServiceUnavailable} {
-		if err := cluster.Cluster.Defaults.Set(t.Context(), "", types.SandboxDefaults{BuildEnv: retain}); err != nil {
-			t.Fatal(err)
-		}
-		c.expect(t, want, "POST", "/v2"+c.announceBuild(t, "app").path(), `{"fromImage":"a","steps":[{"type":"ENV","args":["GH_TOKEN","made-up"]}]}`)
-		c.startBuild(t, "plain", fromImageA)
-	}
 }

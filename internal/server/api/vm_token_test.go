@@ -42,8 +42,9 @@ func TestRotateVMToken(t *testing.T) {
 		admin.handler = c.Handler()
 		admin.ok(t, "DELETE", "/v1/vms/web", "")
 		admin.expect(t, http.StatusNotFound, "POST", "/v1/vms/web/rotate-token", "")
-		if collect(); len(c.Routing.Rotated()) > 0 {
-			t.Error("the secret of a deleted VM remains")
+		collect()
+		if left, err := c.Records.Documents("token-secrets").List(t.Context()); err != nil || len(left) > 0 {
+			t.Errorf("the secret of a deleted VM remains: %v", err)
 		}
 	})
 }

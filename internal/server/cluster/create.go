@@ -95,16 +95,6 @@ func (c *Cluster) CreateAt(ctx context.Context, room *Reservation, msg *agentv1.
 	if err != nil {
 		return types.Sandbox{}, err
 	}
-	if err := CheckSupported(node, msg, resp.GetSandbox()); err != nil {
-		const reason = "its node runs an older version that does not support the requested settings"
-		_, killErr := agent.Kill(ctx, &agentv1.KillRequest{Id: resp.GetSandbox().GetId(), Reason: reason})
-		if killErr == nil { // a late report of its start must not list it
-			if box, err := c.IndexResponse(node, resp.GetSandbox()); err == nil {
-				c.Tombstone(box.ID, reason)
-			}
-		}
-		return types.Sandbox{}, errors.Join(err, wire.FromNode(node, killErr))
-	}
 	return c.IndexResponse(node, resp.GetSandbox())
 }
 

@@ -5,7 +5,6 @@ import (
 
 	"golang.org/x/mod/semver"
 
-	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
 )
 
@@ -15,16 +14,17 @@ func (c *Cluster) Finished() types.Level { return types.Level(c.finished.Load())
 // SetFinished records a finished upgrade. The caller must have stored it.
 func (c *Cluster) SetFinished(l types.Level) { c.finished.Store(int64(l)) }
 
-// Level returns the level whose data the cluster may write. It is below Finished while a downgraded node is a member.
+// Level returns the level whose data the cluster may write. It is below Finished while a node of a lower level is a member.
 func (c *Cluster) Level() types.Level { return min(c.Finished(), c.Nodes.lowestLevel()) }
 
 // Allows reports whether the cluster may use a feature that needs a finished upgrade.
 func (c *Cluster) Allows(f types.Feature) bool { return c.Level().Has(f) }
 
-// CheckNewHost returns ErrDenied if a new host's version precedes the finished upgrade. A join has no level, and may omit the version.
-func (c *Cluster) CheckNewHost(version string) error {
-	if c.Finished() >= types.ClusterLevel && semver.IsValid("v"+version) && semver.Compare("v"+version, "v"+types.ClusterRelease) < 0 {
-		return errdefs.Deniedf("version %.64s cannot fetch this cluster's images: install %s or later on this host", version, types.ClusterRelease)
+// CheckNewHost returns ErrDenied for a version that the cluster refuses. A join has no level, so a host whose version is no release's is
+// checked only when it connects.
+func CheckNewHost(version string) error {
+	if semver.IsValid("v"+version) && semver.Compare("v"+version, "v"+types.OldestRelease) < 0 {
+		return types.ErrTooOld(version)
 	}
 	return nil
 }
@@ -41,9 +41,6 @@ func (f *NodeTable) Below(l types.Level) (names []string) {
 	slices.Sort(names)
 	return names
 }
-
-// Lacking returns the sorted names of the nodes that lack a feature.
-func (f *NodeTable) Lacking(feature types.Feature) []string { return f.Below(feature.Level()) }
 
 func (f *NodeTable) lowestLevel() types.Level {
 	f.mu.Lock()

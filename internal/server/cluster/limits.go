@@ -48,8 +48,6 @@ type Limits struct {
 	Bucket bool
 	// TemplatePlacement is how many nodes prefetch each template: 0 (the default) for none, -1 for all. A template can override it.
 	TemplatePlacement int
-	// AllowInsecure lets POST /sandboxes create sandboxes whose agent needs no access token, as version 0.1 did.
-	AllowInsecure bool
 	// DefaultEngine is the name of the engine for projects that select none. Empty means gVisor.
 	DefaultEngine string
 	// RequireKVM means that no guest starts in an emulated VM.

@@ -76,8 +76,8 @@ func (p *PointRecords) All() map[types.SandboxID]PointRecord {
 // the resume does not wait for a second write.
 func (p *PointRecords) retain(r types.Replica) {
 	box, _ := p.cluster.Index.Get(r.ID)
-	home, _ := p.cluster.Nodes.Record(r.Home)
-	if !p.stored.IsPersistent() || !home.Has(types.FeatureRecoveryPoints) || box.Checkpoint != r.Checkpoint {
+	_, known := p.cluster.Nodes.Record(r.Home)
+	if !p.stored.IsPersistent() || !known || box.Checkpoint != r.Checkpoint {
 		return
 	}
 	box.RecoveryPoint = box.PausePoint()

@@ -1,13 +1,10 @@
 package imagecache_test
 
 import (
-	"strings"
 	"testing"
 
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/server/projects"
-	"github.com/cloister-dev/cloister/internal/server/servertest"
-	"github.com/cloister-dev/cloister/internal/server/templates"
 )
 
 func (l lab) setMode(mode types.ImageMode) {
@@ -34,18 +31,6 @@ func TestEachModeHasItsOwnImage(t *testing.T) {
 			}
 		})
 	}
-}
-
-func TestDockerModeNeedsACurrentNode(t *testing.T) {
-	inLab(t, nil, func(l lab) {
-		l.setMode(types.ImageModeDocker)
-		l.Node.Level = types.FeatureDockerMode.Level() - 1
-		l.Register(l.t, l.Node)
-		_, _, err := l.Templates.BuildTemplate(l.t.Context(), templates.BuildSpec{Name: "task", Recipe: servertest.RecipeFrom("dir:/task")})
-		if err == nil || !strings.Contains(err.Error(), "image mode docker") {
-			l.t.Errorf("got %v, want the missing feature", err)
-		}
-	})
 }
 
 func TestUpgradeRetainsTheModeOfCachedNames(t *testing.T) {

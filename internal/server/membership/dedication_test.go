@@ -21,7 +21,7 @@ func TestDedicationOutlastsJoins(t *testing.T) {
 			t.Fatal(err)
 		}
 		ctx := n.AsCaller(t.Context())
-		_, err := c.Nodes.Register(ctx, &nodev1.RegisterRequest{NodeId: string(n.ID), Name: host.name, ImageDigests: []string{servertest.BaseDigest, "sha256:1"}})
+		_, err := c.Nodes.Register(ctx, &nodev1.RegisterRequest{Level: int32(types.CurrentLevel), NodeId: string(n.ID), Name: host.name, ImageDigests: []string{servertest.BaseDigest, "sha256:1"}})
 		if got := c.Server.Cluster.Nodes.RecordOf(n.ID).Reach().String(); err != nil || got != "evals" {
 			t.Errorf("%s: the node serves %s, %v", how, got, err)
 		}

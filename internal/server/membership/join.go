@@ -128,7 +128,7 @@ func (ms *Manager) join(ctx context.Context, req *clusterv1.JoinRequest) (*clust
 	if err != nil {
 		return nil, err
 	}
-	if err := ms.cluster.CheckNewHost(ask.Member.Version); err != nil && ask.Member.Role != types.RoleProxy {
+	if err := cluster.CheckNewHost(ask.Member.Version); err != nil {
 		return nil, err
 	}
 	m := ask.Member.Member()

@@ -298,7 +298,7 @@ func TestLeave(t *testing.T) {
 	if events := c.events(t, "member_left"); len(events) != 1 || events[0].Message != "node second left" {
 		t.Errorf("%+v", events)
 	}
-	if _, err := c.Nodes.Register(ctx, &nodev1.RegisterRequest{NodeId: "bbbbbb"}); !errors.Is(err, errdefs.ErrDenied) {
+	if _, err := c.Nodes.Register(ctx, &nodev1.RegisterRequest{Level: int32(types.CurrentLevel), NodeId: "bbbbbb"}); !errors.Is(err, errdefs.ErrDenied) {
 		t.Errorf("register after leaving: %v, want ErrDenied", err)
 	}
 	if _, err := c.Nodes.GetNode(t.Context(), "bbbbbb"); !errors.Is(err, errdefs.ErrNotFound) {
@@ -333,14 +333,14 @@ func TestNodeCannotImpersonateAnother(t *testing.T) {
 	c := newJoinCluster(t)
 	for _, m := range []types.Member{{Role: types.RoleNode, ID: "bbbbbb"}, {Role: types.RoleProxy, ID: "aaaaaa"}} {
 		ctx := membership.WithMember(t.Context(), m)
-		_, err := c.Nodes.Register(ctx, &nodev1.RegisterRequest{NodeId: "aaaaaa"})
+		_, err := c.Nodes.Register(ctx, &nodev1.RegisterRequest{Level: int32(types.CurrentLevel), NodeId: "aaaaaa"})
 		_, err2 := c.Nodes.Report(ctx, &nodev1.ReportRequest{NodeId: "aaaaaa", Epoch: 1})
 		if !errors.Is(err, errdefs.ErrDenied) || !errors.Is(err2, errdefs.ErrDenied) {
 			t.Errorf("%s as node aaaaaa: %v, %v", m, err, err2)
 		}
 	}
 	ctx := membership.WithMember(t.Context(), types.Member{Role: types.RoleNode, ID: "bbbbbb"})
-	if _, err := c.Nodes.Register(ctx, &nodev1.RegisterRequest{NodeId: "bbbbbb"}); err != nil {
+	if _, err := c.Nodes.Register(ctx, &nodev1.RegisterRequest{Level: int32(types.CurrentLevel), NodeId: "bbbbbb"}); err != nil {
 		t.Error(err)
 	}
 }

@@ -119,7 +119,7 @@ func TestLostUntilFullReport(t *testing.T) {
 		servertest.Disconnect(t, c, c.Node, 17*time.Second)
 		c.Agents.Set(c.Node.ID, c.Node)
 		if _, err := c.Nodes.Register(t.Context(), &nodev1.RegisterRequest{
-			NodeId: string(c.Node.ID), Name: "node-" + string(c.Node.ID), Version: "test", Architecture: "amd64", Kernel: "6.1",
+			Level: int32(types.CurrentLevel), NodeId: string(c.Node.ID), Name: "node-" + string(c.Node.ID), Version: "test", Architecture: "amd64", Kernel: "6.1",
 			Engines: []*nodev1.Engine{{Name: "gvisor", Version: c.Node.EngineVersion}}, Capacity: c.Node.Load().GetCapacity(),
 		}); err != nil {
 			t.Fatal(err)

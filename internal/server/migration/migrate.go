@@ -234,7 +234,7 @@ func (mg *Migrator) moveRequest(ctx context.Context, box *types.Sandbox, resumin
 			ask.MadeOn = r.MadeOn // the node may have changed since the pause
 		}
 	}
-	ask.MadeOn = ask.MadeOn.WithRules(box.Egress).WithMounts(box.Volumes).WithGPUs(box.Resources)
+	ask.MadeOn = ask.MadeOn.WithGPUs(box.Resources)
 	if err := mg.volumes.RestrictMove(ctx, box, &ask); err != nil {
 		return ask, tiedIfConflict(err)
 	}
@@ -402,10 +402,7 @@ func (mg *Migrator) receiveAt(ctx context.Context, t *transfer, to types.NodeID)
 		Parcel: t.parcel, Peers: []*agentv1.Peer{mg.cluster.Nodes.Peer(t.Sandbox.NodeID)}, Generation: t.generation(), Reservation: room.ID(),
 	})
 	room.Release(resp.GetLoad())
-	if err != nil {
-		return wire.FromNode(to, err)
-	}
-	return cluster.CheckSupported(to, t.parcel.GetSandbox(), resp.GetSandbox())
+	return wire.FromNode(to, err)
 }
 
 // arrive activates a sandbox on the node that received it. The placement must already be committed.

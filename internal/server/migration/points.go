@@ -161,7 +161,7 @@ func (mg *Migrator) promoteLocked(ctx context.Context, id types.SandboxID) (r ty
 		}
 		r.Generation, r.MayRun = max(r.Generation, box.Generation), false
 	}
-	r.MadeOn, r.At = r.MadeOn.WithRules(r.Sandbox.Egress).WithMounts(r.Sandbox.Volumes).WithGPUs(r.Sandbox.Resources).Needing(types.FeatureRecoveryPoints), time.Now().UTC()
+	r.MadeOn, r.At = r.MadeOn.WithGPUs(r.Sandbox.Resources), time.Now().UTC()
 	if err := mg.cluster.Placements.CreateReplica(ctx, r); err != nil {
 		return r, errors.Join(err, mg.cluster.ReloadReplica(ctx, id))
 	}

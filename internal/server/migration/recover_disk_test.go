@@ -2,9 +2,6 @@ package migration_test
 
 import (
 	"errors"
-	"fmt"
-	"slices"
-	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -266,48 +263,6 @@ func TestRecoveryFromTheBucket(t *testing.T) {
 			}
 		})
 	}
-}
-
-// TestOldNodeDoesNotWeakenEncryption checks that an older node, or one that claims to be, does not weaken the cluster. Other nodes' checkpoints
-// are encrypted and never recovered on it, and any node can recover its own.
-func TestOldNodeDoesNotWeakenEncryption(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		c, old, third := servertest.NewCluster(t, withBucket), servertest.NewNode("oldold"), servertest.NewNode("cccccc")
-		old.Old = true
-		c.Join(t, old)
-		cordon := func(n *servertest.Node, closed bool) {
-			if _, err := c.Nodes.UpdateNode(t.Context(), string(n.ID), nodes.NodeChange{Cordoned: &closed}); err != nil {
-				t.Fatal(err)
-			}
-		}
-		cordon(old, true)
-		box := servertest.MustPause(t, c, servertest.MustCreate(t, c, servertest.MinuteRequest()).ID)
-		cordon(old, false)
-		cordon(c.Node, true)
-		theirs := servertest.MustPause(t, c, servertest.MustCreate(t, c, servertest.MinuteRequest()).ID)
-		cordon(c.Node, false)
-		servertest.Run(t, c)
-		servertest.Advance(t, c, 3*time.Second, c.Node, old)
-		if got := c.Agents.Readable(); !slices.Equal(got, []string{theirs.Checkpoint}) {
-			t.Errorf("unencrypted checkpoints: %v, want only %s", got, theirs.Checkpoint)
-		}
-		if _, err := c.Nodes.DrainNode(t.Context(), string(c.Node.ID), nodes.DrainRequest{}); err != nil {
-			t.Fatal(err)
-		}
-		servertest.Advance(t, c, 5*time.Second, c.Node, old)
-		if n := servertest.MustGetNode(t, c, string(c.Node.ID)); n.Drain == nil || n.Drain.Left != 1 || !strings.Contains(fmt.Sprint(n.Drain.Failed), "runs an earlier version") {
-			t.Errorf("drain was not blocked by the old node's version: %+v", n.Drain)
-		}
-		servertest.Disconnect(t, c, c.Node, 40*time.Second, old)
-		if got, err := c.Sandboxes.Get(t.Context(), box.ID); err != nil || got.NodeID != c.Node.ID {
-			t.Errorf("with only an old node available: %+v, %v", got, err)
-		}
-		c.Join(t, third)
-		servertest.Advance(t, c, 3*time.Second, old, third)
-		if got, err := c.Sandboxes.Get(t.Context(), box.ID); err != nil || got.NodeID != third.ID {
-			t.Errorf("with a node of this version: %+v, %v", got, err)
-		}
-	})
 }
 
 func TestConcurrentCopiesAreBothRecorded(t *testing.T) {

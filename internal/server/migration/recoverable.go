@@ -11,7 +11,6 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/server/cluster"
-	"github.com/cloister-dev/cloister/internal/server/scheduler"
 )
 
 // A recoverable sandbox has no guest, and only the server can give it one. It therefore moves as it would after the loss of its node: its
@@ -31,11 +30,6 @@ func onArrival(r *types.Replica) *types.Sandbox {
 	return &box
 }
 
-// needsCauses reports whether a node of 0.4 would run a sandbox that must stay ended.
-func needsCauses(box *types.Sandbox) bool {
-	return box.Cause == types.CauseNodeRemoved || box.RecoversAutomatically() && !box.Interrupted
-}
-
 // planRecoverable returns the nodes that can take over a recoverable sandbox. only is the target, or empty for any.
 func (mg *Migrator) planRecoverable(ctx context.Context, box *types.Sandbox, only types.NodeID) ([]types.NodeID, error) {
 	paused := box.AtRecoveryPoint()
@@ -43,20 +37,8 @@ func (mg *Migrator) planRecoverable(ctx context.Context, box *types.Sandbox, onl
 	if err != nil {
 		return nil, err
 	}
-	ask.MadeOn, ask.Only = ask.MadeOn.Needing(types.FeatureRecoveryPoints), cmp.Or(only, ask.Only)
-	if needsCauses(box) {
-		mg.exceptOldNodes(&ask)
-	}
+	ask.Only = cmp.Or(only, ask.Only)
 	return mg.chooseTargets(box, &ask)
-}
-
-func (mg *Migrator) exceptOldNodes(ask *scheduler.Request) {
-	if ask.Except == nil {
-		ask.Except = map[types.NodeID]bool{}
-	}
-	for _, n := range mg.cluster.Nodes.List(time.Now()) {
-		ask.Except[n.ID] = ask.Except[n.ID] || !n.Has(types.FeatureCauses)
-	}
 }
 
 // moveRecoverable moves a recoverable sandbox, with the local volumes that nothing else has mounted. The caller holds its lock.

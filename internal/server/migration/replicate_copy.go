@@ -113,5 +113,5 @@ func restoreRequirements(box *types.Sandbox, on *types.Compatibility) *types.Com
 	if on != nil && box.PausedKind == types.CheckpointFiles {
 		on = on.ForBoot()
 	}
-	return on.For(box).WithRules(box.Egress).WithMounts(box.Volumes).WithGPUs(box.Resources)
+	return on.For(box).WithGPUs(box.Resources)
 }

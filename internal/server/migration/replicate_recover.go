@@ -46,9 +46,8 @@ func (p *copyPlan) newHome(r types.Replica) *nodeView {
 		made = p.compatOf(r.Home)
 	}
 	bounds := p.constraints(r.TemplateID, r.Where)
-	anyVersion := r.Sandbox == nil || !needsCauses(onArrival(&r))
 	suits := func(n *nodeView) bool {
-		return !n.leaving && (anyVersion || n.storesCauses) && n.compat.CanRestore(made) && n.runs(r.Engine) && n.mayRecover(&r) && bounds.Allows(n.labels, n.taints)
+		return !n.leaving && n.compat.CanRestore(made) && n.runs(r.Engine) && n.mayRecover(&r) && bounds.Allows(n.labels, n.taints)
 	}
 	to := p.best(func(n *nodeView) bool {
 		return slices.Contains(r.Holders, n.id) && n.holds(r.Checkpoint) && suits(n) && !p.skip((&Job{kind: jobRecover, Node: n.id, replica: r}).key())

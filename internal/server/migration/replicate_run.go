@@ -241,7 +241,7 @@ func (mg *Migrator) clusterView(now time.Time) *copyView {
 	for _, n := range mg.cluster.Nodes.Summaries(now) {
 		v.nodes = append(v.nodes, nodeView{
 			id: n.ID, compat: n.Compat, ready: n.Ready, schedulable: n.Schedulable, lost: n.Lost, leaving: n.Leaving, lowDisk: n.LowDisk, has: n.Has, load: n.Load, labels: n.Labels, taints: n.Taints, engines: n.Engines, projects: n.Projects, reach: n.Reach,
-			replicas: maps.Clone(p.replicas[n.ID]), joined: now.Sub(p.joined[n.ID]) < joinedFor, firstSeen: p.joined[n.ID], storesCauses: mg.cluster.Nodes.RecordOf(n.ID).Has(types.FeatureCauses),
+			replicas: maps.Clone(p.replicas[n.ID]), joined: now.Sub(p.joined[n.ID]) < joinedFor, firstSeen: p.joined[n.ID],
 		})
 	}
 	return v
@@ -331,10 +331,7 @@ func (mg *Migrator) copyPaused(ctx context.Context, j Job) error {
 		if err != nil {
 			return err
 		}
-		req := &agentv1.StoreRequest{CheckpointId: r.Checkpoint, Keys: mg.cluster.CopyKeys(r.Checkpoint)}
-		if len(mg.cluster.Nodes.Lacking(types.FeatureEncryptedCopies)) == 0 { // older nodes could not read an encrypted image, which other sandboxes share
-			maps.Copy(req.Keys, mg.cluster.CopyKeys(r.ImageDigest))
-		}
+		req := &agentv1.StoreRequest{CheckpointId: r.Checkpoint, Keys: mg.cluster.CopyKeys(r.Checkpoint, r.ImageDigest)}
 		if _, err := agent.Store(ctx, req); err != nil {
 			return fmt.Errorf("node %s: store %s: %w", r.Home, r.Checkpoint, wire.FromNode(r.Home, err))
 		}

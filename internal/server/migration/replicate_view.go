@@ -18,8 +18,6 @@ type nodeView struct {
 	lost        bool
 	// leaving means that the node is being evacuated.
 	leaving bool
-	// storesCauses means that the node has types.FeatureCauses.
-	storesCauses bool
 	// lowDisk means that the node would evict unused images.
 	lowDisk bool
 	// joined is set for a node that registered recently.

@@ -10,9 +10,7 @@ import (
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
-	"github.com/cloister-dev/cloister/internal/rpc/wire"
 	"github.com/cloister-dev/cloister/internal/server/cluster"
-	"github.com/cloister-dev/cloister/internal/server/sandboxes"
 	"github.com/cloister-dev/cloister/internal/server/scheduler"
 	"github.com/cloister-dev/cloister/internal/server/waitqueue"
 )
@@ -140,7 +138,7 @@ func (mg *Migrator) reserveGroup(ctx context.Context, g *Group, withLocal bool, 
 
 // MoveGroup moves a group to another node. A volume can leave its node only while no guest has it open, so MoveGroup pauses the running
 // sandboxes, and resumes them afterward on whichever node has the volumes. They are interrupted meanwhile, so a failure only
-// delays that, except on a node of 0.4. claimed is from ClaimRoom, or nil.
+// delays that. claimed is from ClaimRoom, or nil.
 // Errors: those of Move.
 func (mg *Migrator) MoveGroup(ctx context.Context, g *Group, withLocal bool, claimed cluster.Rooms) error {
 	targets, rooms, err := mg.reserveGroup(ctx, g, withLocal, claimed)
@@ -148,31 +146,22 @@ func (mg *Migrator) MoveGroup(ctx context.Context, g *Group, withLocal bool, cla
 		return err
 	}
 	defer rooms.Release()
-	timeouts := map[types.SandboxID]time.Duration{}
-	err = mg.moveGroup(ctx, g, targets, rooms, timeouts)
-	for id, timeout := range timeouts {
-		if resumeErr := mg.resumeMember(context.WithoutCancel(ctx), g, id, timeout); resumeErr != nil && !errors.Is(resumeErr, errdefs.ErrNotFound) {
+	interrupted := map[types.SandboxID]bool{}
+	err = mg.moveGroup(ctx, g, targets, rooms, interrupted)
+	for id := range interrupted {
+		if resumeErr := mg.sandboxes.Continue(context.WithoutCancel(ctx), id); resumeErr != nil && !errors.Is(resumeErr, errdefs.ErrNotFound) {
 			mg.cluster.Emit(ctx, cluster.Event{Type: "resume_failed", SandboxID: id, Message: "paused for a move, and not resumed: " + resumeErr.Error()})
 			err = errors.Join(err, resumeErr)
 		}
 	}
-	if err != nil && len(timeouts) > 0 {
+	if err != nil && len(interrupted) > 0 {
 		return cluster.MarkedAs(err, ErrDisturbed)
 	}
 	return err
 }
 
-// resumeMember resumes a sandbox that MoveGroup has paused, unless its user has paused it too. Only a node of 0.4 needs the timeout.
-func (mg *Migrator) resumeMember(ctx context.Context, g *Group, id types.SandboxID, timeout time.Duration) error {
-	if mg.cluster.Nodes.RecordOf(g.Node).Has(types.FeatureCauses) {
-		return mg.sandboxes.Continue(ctx, id)
-	}
-	_, _, err := mg.sandboxes.Connect(ctx, id, sandboxes.ConnectRequest{Timeout: timeout})
-	return err
-}
-
-// moveGroup holds the sandboxes' locks, so that resumes wait. It adds the sandboxes that it pauses to timeouts.
-func (mg *Migrator) moveGroup(ctx context.Context, g *Group, targets []types.NodeID, rooms cluster.Rooms, timeouts map[types.SandboxID]time.Duration) (err error) {
+// moveGroup holds the sandboxes' locks, so that resumes wait. It adds the sandboxes that it pauses to interrupted.
+func (mg *Migrator) moveGroup(ctx context.Context, g *Group, targets []types.NodeID, rooms cluster.Rooms, interrupted map[types.SandboxID]bool) (err error) {
 	for i := range g.Sandboxes {
 		id := g.Sandboxes[i].ID
 		release, ok := mg.cluster.Locks.Try(id)
@@ -186,7 +175,7 @@ func (mg *Migrator) moveGroup(ctx context.Context, g *Group, targets []types.Nod
 		}
 		targets = t.targets
 	}
-	paused, err := mg.pauseAll(ctx, g, timeouts)
+	paused, err := mg.pauseAll(ctx, g, interrupted)
 	if err != nil {
 		return err
 	}
@@ -203,13 +192,12 @@ func (mg *Migrator) moveGroup(ctx context.Context, g *Group, targets []types.Nod
 	return tiedIfConflict(err)
 }
 
-func (mg *Migrator) pauseAll(ctx context.Context, g *Group, timeouts map[types.SandboxID]time.Duration) (paused []types.Sandbox, err error) {
+func (mg *Migrator) pauseAll(ctx context.Context, g *Group, interrupted map[types.SandboxID]bool) (paused []types.Sandbox, err error) {
 	for i := range g.Sandboxes {
 		box, err := mg.cluster.Live(ctx, g.Sandboxes[i].ID)
 		if err == nil && box.State != types.StatePaused {
-			timeout := remainingTimeout(&box, time.Now())
 			if box, err = mg.sandboxes.PauseFor(ctx, box.ID, types.CauseMove, "its node is being drained"); err == nil || errors.Is(err, errdefs.ErrUnavailable) {
-				timeouts[g.Sandboxes[i].ID] = timeout // a node that did not respond may have paused it
+				interrupted[g.Sandboxes[i].ID] = true // a node that did not respond may have paused it
 			}
 		}
 		if err != nil {
@@ -218,17 +206,6 @@ func (mg *Migrator) pauseAll(ctx context.Context, g *Group, timeouts map[types.S
 		paused = append(paused, box)
 	}
 	return paused, nil
-}
-
-// remainingTimeout returns the timeout with which a running sandbox continues after a pause.
-func remainingTimeout(box *types.Sandbox, now time.Time) time.Duration {
-	switch {
-	case box.EndAt.IsZero():
-		return wire.Never
-	case box.IdleTimeout:
-		return max(box.Timeout, time.Second)
-	}
-	return max(box.EndAt.Sub(now), time.Second)
 }
 
 func tiedIfConflict(err error) error {

@@ -91,19 +91,6 @@ func TestNodesGetRemoteMembers(t *testing.T) {
 	}
 }
 
-// TestOldNode checks that a node too old for networks gets no sandbox that needs one.
-func TestOldNode(t *testing.T) {
-	c := servertest.NewCluster(t, nil)
-	c.Node.Old = true
-	if _, err := c.Networks.Create(t.Context(), "x", ""); err != nil {
-		t.Fatal(err)
-	}
-	_, err := c.Sandboxes.Create(t.Context(), sandboxes.CreateRequest{Timeout: time.Hour, Metadata: map[string]string{types.KeyNetwork: "x"}})
-	if !errors.Is(err, errdefs.ErrUnsupported) {
-		t.Errorf("Create on an old node: %v, want ErrUnsupported", err)
-	}
-}
-
 // TestPrefixesSurviveRestart checks that nodes retain their prefixes when the server restarts.
 func TestPrefixesSurviveRestart(t *testing.T) {
 	c := servertest.NewCluster(t, nil)

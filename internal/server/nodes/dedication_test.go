@@ -44,13 +44,12 @@ func TestNodeCannotWidenItsDedication(t *testing.T) {
 	declare(t, c, n, "a b default", "a,b")
 	declare(t, c, n, "b default", "b")
 	c.Restart(t, nil)
-	n.Old = true
 	declare(t, c, n, "a b", "b")
 	declare(t, c, n, "", "b")
 	if _, err := c.Sandboxes.Create(t.Context(), servertest.MinuteRequest()); err == nil {
 		t.Error("the node got a sandbox of another project")
 	}
-	_, err := c.Nodes.Register(n.AsCaller(t.Context()), &nodev1.RegisterRequest{NodeId: string(n.ID), Projects: []string{"default"}})
+	_, err := c.Nodes.Register(n.AsCaller(t.Context()), &nodev1.RegisterRequest{Level: int32(types.CurrentLevel), NodeId: string(n.ID), Projects: []string{"default"}})
 	if err == nil || !strings.Contains(err.Error(), "node allow") {
 		t.Errorf("with only another project: got %v, want the remedy", err)
 	}

@@ -44,8 +44,6 @@ func TestDrainWithMountedVolume(t *testing.T) {
 func TestDrainWithSingleNodeVolume(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, other := servertest.NewRunningCluster(t), servertest.NewNode("bbbbbb")
-		c.Node.Level = types.FeatureCauses.Level() - 1 // a fake node stores no causes
-		c.Join(t, c.Node)
 		if err := c.Records.CreateStorageClass(t.Context(), types.StorageClass{Name: "san", Driver: types.StorageExec}); err != nil {
 			t.Fatal(err)
 		}

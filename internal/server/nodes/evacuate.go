@@ -34,9 +34,6 @@ func (ns *Manager) Evacuate(ctx context.Context, idOrName string, deadline time.
 	if err != nil {
 		return n, nil, err
 	}
-	if !n.Has(types.FeatureRecoveryPoints) {
-		return n, nil, errdefs.Unsupportedf("node %s runs an earlier version, which cannot be evacuated: drain it, or upgrade it", n.Name)
-	}
 	ctx, cancel := context.WithTimeout(ctx, deadline+ns.cluster.Limits.CallDeadline)
 	defer cancel()
 	resp, err := agent.Evacuate(ctx, &agentv1.EvacuateRequest{Deadline: durationpb.New(deadline)})

@@ -42,9 +42,6 @@ func (ns *Manager) Register(ctx context.Context, req *nodev1.RegisterRequest) (*
 	if err != nil {
 		return nil, wire.ToConnectError(err)
 	}
-	if err := ns.checkVersion(&n); err != nil {
-		return nil, wire.ToConnectError(err)
-	}
 	if err := errors.Join(ns.members.AdoptCaller(ctx, n.Name, n.Version), ns.networks.AdoptPrefixes(ctx, n.ID, req.GetNetworkPrefixes())); err != nil {
 		return nil, wire.ToConnectError(err)
 	}
@@ -88,6 +85,9 @@ func nodeFromWire(w *nodev1.RegisterRequest) (types.Node, error) {
 	if !nodeIDPattern.MatchString(w.GetNodeId()) {
 		return types.Node{}, errdefs.Invalidf("node id %.40q: must be 6 characters of a-z and 0-9", w.GetNodeId())
 	}
+	if types.Level(w.GetLevel()) < types.OldestLevel {
+		return types.Node{}, types.ErrTooOld(w.GetVersion())
+	}
 	n := types.Node{
 		ID: types.NodeID(w.GetNodeId()), Name: w.GetName(), Version: w.GetVersion(), Architecture: w.GetArchitecture(),
 		Kernel: w.GetKernel(), Labels: w.GetLabels(), Capacity: wire.ResourcesFromWire(w.GetCapacity()),
@@ -95,10 +95,8 @@ func nodeFromWire(w *nodev1.RegisterRequest) (types.Node, error) {
 	}
 	n.Name = cmp.Or(n.Name, string(n.ID))
 	n.MissingEngines, n.Projects = missingEngines(w.GetMissingEngines()), types.ParseDedication(w.GetProjects())
-	var capabilities []string
 	for _, e := range w.GetEngines() {
 		n.Engines = append(n.Engines, e.GetName())
-		capabilities = append(capabilities, e.GetCapabilities()...)
 		n.Emulates = n.Emulates || e.GetName() == vms.EngineName && slices.Contains(e.GetCapabilities(), "tcg")
 		n.GVisorKVM = n.GVisorKVM || slices.Contains(e.GetCapabilities(), types.CapabilityGVisorKVM)
 		if e.GetVersion() != "" {
@@ -108,7 +106,6 @@ func nodeFromWire(w *nodev1.RegisterRequest) (types.Node, error) {
 			n.EngineVersions[e.GetName()] = e.GetVersion()
 		}
 	}
-	n.Level = max(n.Level, types.LegacyLevel(w.GetRights(), capabilities))
 	return n, nil
 }
 

@@ -25,14 +25,6 @@ func (ns *Manager) loadLevel(ctx context.Context) error {
 	return nil
 }
 
-// checkVersion refuses a new node that cannot fetch the cluster's images. A node that was downgraded stays, because it has sandboxes.
-func (ns *Manager) checkVersion(n *types.Node) error {
-	if _, known := ns.cluster.Nodes.Record(n.ID); known {
-		return nil
-	}
-	return ns.cluster.CheckNewHost(n.Version)
-}
-
 // UpgradePending reports whether the cluster still writes only checkpoints that an older release can read.
 func (ns *Manager) UpgradePending() bool {
 	return ns.store != nil && !ns.cluster.Allows(types.FeatureIncrementalCheckpoints)
@@ -44,7 +36,7 @@ func (ns *Manager) FinishUpgrade(ctx context.Context) error {
 		return nil
 	}
 	if old := ns.cluster.Nodes.Below(types.ClusterLevel); len(old) > 0 {
-		return errdefs.Conflictf("first upgrade or remove the nodes that run a version before %s: %.500s", types.ClusterRelease, strings.Join(old, ", "))
+		return errdefs.Conflictf("first upgrade or remove the nodes that run an earlier version: %.500s", strings.Join(old, ", "))
 	}
 	if err := ns.store.SetFinishedLevel(ctx, types.ClusterLevel); err != nil {
 		return fmt.Errorf("store the level of the upgrade: %w", err)

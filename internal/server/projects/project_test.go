@@ -59,31 +59,6 @@ func TestSandboxesStayInTheirProject(t *testing.T) {
 	}
 }
 
-// TestOldNodesRejectProjectSandboxes checks that a sandbox is killed on an older node, which would put it in the default project, and created on a
-// newer one.
-func TestOldNodesRejectProjectSandboxes(t *testing.T) {
-	c := servertest.NewCluster(t, nil)
-	c.Node.Old = true
-	c.Join(t, c.Node)
-	ctx := types.InProject(t.Context(), "course")
-	if box, err := c.Sandboxes.Create(ctx, sandboxes.CreateRequest{Timeout: time.Minute}); !errors.Is(err, errdefs.ErrUnsupported) || !strings.Contains(err.Error(), "does not support projects; upgrade the node") {
-		t.Errorf("%+v, %v; want an error that says to upgrade the node", box, err)
-	}
-	if _, err := c.Sandboxes.Create(types.InProject(t.Context(), ""), sandboxes.CreateRequest{Timeout: time.Minute}); err != nil {
-		t.Errorf("in the default project: %v", err)
-	}
-	newer := servertest.NewNode("bbbbbb")
-	c.Join(t, newer)
-	for range 4 {
-		if box, err := c.Sandboxes.Create(ctx, sandboxes.CreateRequest{Timeout: time.Minute}); err != nil || box.NodeID != newer.ID || box.Project != "course" {
-			t.Errorf("%+v, %v", box, err)
-		}
-	}
-	if load := c.Node.Load(); load.GetSandboxes() != 1 {
-		t.Errorf("old node has %d sandboxes; want only the default project's", load.GetSandboxes())
-	}
-}
-
 // TestDeleteProject checks that only empty projects can be deleted.
 func TestDeleteProject(t *testing.T) {
 	c := servertest.NewCluster(t, nil)

@@ -1,10 +1,6 @@
 package routing
 
-import (
-	"slices"
-
-	"github.com/cloister-dev/cloister/internal/core/types"
-)
+import "github.com/cloister-dev/cloister/internal/core/types"
 
 // tokenSecret returns the secret that a sandbox's client tokens derive from. If the sandbox has no separate agent token, that is the secret
 // that all nodes know.
@@ -46,24 +42,4 @@ func (rt *Router) TrafficToken(box types.Sandbox) string {
 		return ""
 	}
 	return types.TrafficToken(rt.tokenSecret(&box), box.ID)
-}
-
-// OutdatedHosts returns the names of the nodes and proxies whose older version gives members broader permissions than this one.
-func (rt *Router) OutdatedHosts() []string {
-	out := append(rt.cluster.Nodes.Lacking(types.FeatureOwnTokens), rt.ProxiesLacking(types.FeatureTokenHolders)...)
-	slices.Sort(out)
-	return out
-}
-
-// ProxiesLacking returns the names of the online proxies that lack a feature. Any proxy may serve any sandbox, so while there
-// are some, new sandboxes use only features that they support. Nodes are not checked: an older node has the broader permissions only over
-// its own sandboxes, and receives no others (see types.Compatibility).
-func (rt *Router) ProxiesLacking(f types.Feature) []string {
-	var out []string
-	for _, p := range rt.presence.OnlineProxies() {
-		if !p.Level.Has(f) {
-			out = append(out, p.Name)
-		}
-	}
-	return out
 }

@@ -13,7 +13,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/server/servertest"
 )
 
-// TestClientTokensAreNotDerivable checks that client tokens cannot be derived from the secret that nodes receive, except for sandboxes on older nodes.
+// TestClientTokensAreNotDerivable checks that client tokens cannot be derived from the secret that nodes receive, except for sandboxes of 0.1.
 func TestClientTokensAreNotDerivable(t *testing.T) {
 	c, old := servertest.NewCluster(t, nil), servertest.NewNode("oldold")
 	resp, err := c.Nodes.Register(t.Context(), &nodev1.RegisterRequest{NodeId: "bbbbbb", Level: int32(types.CurrentLevel)})
@@ -44,7 +44,7 @@ func TestClientTokensAreNotDerivable(t *testing.T) {
 	if derived(first) || c.Routing.AgentToken(first) == c.Routing.AccessToken(first) {
 		t.Error("a node can derive the client token")
 	}
-	old.Old = true
+	old.NoAgentTokens = true
 	c.Join(t, old)
 	if derived(first) {
 		t.Error("the token of a sandbox has changed")

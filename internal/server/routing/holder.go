@@ -27,11 +27,11 @@ type holderChecker interface {
 // Tokens are the tokens of a sandbox for one caller. An empty one is not required.
 type Tokens struct{ Access, Traffic string }
 
-// TokensFor returns a sandbox's tokens, bound to a holder so that proxies reject them once the holder is revoked. They are unbound while an
-// older proxy is online, and so is an access token that the guest agent checks itself.
+// TokensFor returns a sandbox's tokens, bound to a holder so that proxies reject them once the holder is revoked. An access token that
+// the guest agent checks itself is unbound.
 func (rt *Router) TokensFor(box types.Sandbox, h types.Holder) Tokens {
 	t := Tokens{Access: rt.AccessToken(box), Traffic: rt.TrafficToken(box)}
-	if h == "" || len(rt.ProxiesLacking(types.FeatureTokenHolders)) > 0 {
+	if h == "" {
 		return t
 	}
 	t.Traffic = types.BindToken(t.Traffic, h)

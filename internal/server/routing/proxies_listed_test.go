@@ -122,7 +122,7 @@ func answerPausing(t *testing.T, c *server.Server, box types.Sandbox) {
 	servertest.Sleep(time.Millisecond) // simulate network latency
 	table := newestTable(t, c)
 	_, err := c.Routing.RouteService(servertest.ProxyCaller, c.Sandboxes.Wake).Report(ctx, &proxyv1.ReportRequest{
-		Sequence: 2, Proxy: &proxyv1.Proxy{Table: table.GetTable(), TableVersion: table.GetVersion()},
+		Sequence: 2, Proxy: &proxyv1.Proxy{Rights: int32(types.CurrentLevel), Table: table.GetTable(), TableVersion: table.GetVersion()},
 	})
 	if err != nil {
 		t.Error(err)

@@ -10,6 +10,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/cloister-dev/cloister/internal/core/types"
 	proxyv1 "github.com/cloister-dev/cloister/internal/rpc/gen/proxy/v1"
 	"github.com/cloister-dev/cloister/internal/rpc/gen/proxy/v1/proxyv1connect"
 	"github.com/cloister-dev/cloister/internal/server"
@@ -56,7 +57,7 @@ func TestProxies(t *testing.T) {
 			t.Helper()
 			sequence++
 			req := &proxyv1.ReportRequest{Sequence: sequence, Full: sequence == 1, Proxy: &proxyv1.Proxy{
-				Version: "v2", Address: "http://edge", StartedAt: timestamppb.New(started), Connections: 3, Requests: 2,
+				Rights: int32(types.CurrentLevel), Version: "v2", Address: "http://edge", StartedAt: timestamppb.New(started), Connections: 3, Requests: 2,
 			}}
 			change(req)
 			if _, err := c.Routing.RouteService(servertest.ProxyCaller, c.Sandboxes.Wake).Report(t.Context(), req); err != nil {

@@ -20,7 +20,7 @@ func (rt *Router) Load(ctx context.Context, st *store.Store) error {
 }
 
 // RotateTokens invalidates all client tokens of a sandbox, and the URLs that they have signed.
-// Errors: ErrConflict if it has no tokens, ErrUnsupported on a node or while a proxy cannot exchange tokens.
+// Errors: ErrConflict if it has no tokens, ErrUnsupported on a node.
 func (rt *Router) RotateTokens(ctx context.Context, box *types.Sandbox) error {
 	if err := cluster.CheckSandbox(box.ID); err != nil {
 		return err
@@ -36,13 +36,11 @@ func (rt *Router) RotateVMTokens(ctx context.Context, v *types.VM) error {
 }
 
 func (rt *Router) rotate(ctx context.Context, box *types.Sandbox, e cluster.Event) error {
-	switch outdated := rt.ProxiesLacking(types.FeatureOwnTokens); {
+	switch {
 	case !rt.rotations.IsPersistent():
 		return errdefs.Unsupportedf("tokens are managed by the cluster: send the request to the server")
 	case !box.Secure && !box.Ports.Closed:
 		return errdefs.Conflictf("sandbox %s was created without tokens", box.ID)
-	case len(outdated) > 0:
-		return errdefs.Unsupportedf("proxy %s runs a version without token rotation: upgrade it", outdated[0])
 	}
 	if err := rt.rotations.Put(context.WithoutCancel(ctx), box.ID, []byte(rand.Text())); err != nil {
 		return fmt.Errorf("rotate the tokens of %s: %w", box.ID, err)
@@ -51,15 +49,6 @@ func (rt *Router) rotate(ctx context.Context, box *types.Sandbox, e cluster.Even
 	e.NodeID, e.Project = box.NodeID, box.Project
 	rt.cluster.Emit(ctx, e)
 	return nil
-}
-
-// Rotated returns the sandboxes and VMs whose tokens were rotated. Some may have ended.
-func (rt *Router) Rotated() map[string]bool {
-	all := map[string]bool{}
-	for id := range rt.rotations.All() {
-		all[string(id)] = true
-	}
-	return all
 }
 
 // Run deletes the secrets of the sandboxes that are gone in two consecutive checks, until ctx is done.

@@ -11,11 +11,11 @@ import (
 	"github.com/cloister-dev/cloister/internal/server/servertest"
 )
 
-// On an old node, clients have the guest agent's own token until the rotation.
+// In a sandbox of 0.1, clients have the guest agent's own token until the rotation.
 func TestRotateTokens(t *testing.T) {
 	for _, old := range []bool{false, true} {
 		c, node := servertest.NewCluster(t, nil), servertest.NewNode("bbbbbb")
-		node.Old = old
+		node.NoAgentTokens = old
 		c.Join(t, node)
 		box := servertest.MustCreate(t, c, at(node, sandboxes.CreateRequest{Timeout: time.Minute, Secure: true, Ports: types.Ports{Closed: !old}}))
 		agent, before, version := c.Routing.AgentToken(box), c.Routing.TokensFor(box, ""), c.Cluster.Routes.Now()

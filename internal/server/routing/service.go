@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"sync"
 	"time"
 
 	"connectrpc.com/connect"
@@ -11,7 +12,6 @@ import (
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
-	agentv1 "github.com/cloister-dev/cloister/internal/rpc/gen/agent/v1"
 	proxyv1 "github.com/cloister-dev/cloister/internal/rpc/gen/proxy/v1"
 	"github.com/cloister-dev/cloister/internal/rpc/gen/proxy/v1/proxyv1connect"
 	"github.com/cloister-dev/cloister/internal/rpc/wire"
@@ -23,6 +23,8 @@ type routeService struct {
 	router *Router
 	caller func(context.Context) (types.Member, bool)
 	wake   WakeFunc
+	// refused has the error for each proxy whose last report came from a release that is too old. Only reports have a level.
+	refused sync.Map
 }
 
 // RouteService returns the service that joined proxies call. caller identifies the member behind a call. Only proxies are served.
@@ -32,6 +34,21 @@ func (rt *Router) RouteService(caller func(context.Context) (types.Member, bool)
 
 // proxy returns the ID of the calling proxy. Errors: ErrDenied.
 func (s *routeService) proxy(ctx context.Context) (string, error) {
+	id, err := s.member(ctx)
+	if err != nil {
+		return "", err
+	}
+	return id, s.checkVersion(id)
+}
+
+func (s *routeService) checkVersion(id string) error {
+	refusal, _ := s.refused.Load(id)
+	err, _ := refusal.(error)
+	return err
+}
+
+// member is proxy without the check of its version.
+func (s *routeService) member(ctx context.Context) (string, error) {
 	who, ok := s.caller(ctx)
 	if !ok || who.Role != types.RoleProxy {
 		return "", wire.ToConnectError(errdefs.Deniedf("only proxies can read routes: the caller is %q", who))
@@ -48,10 +65,18 @@ func (s *routeService) Watch(ctx context.Context, req *proxyv1.WatchRequest, str
 	if err != nil {
 		return err
 	}
+	if !req.GetTokens() { // 0.1 would open closed ports with the routes that it gets before its first report
+		return wire.ToConnectError(types.ErrTooOld("0.1"))
+	}
 	if err := s.router.members.AdoptCaller(ctx, "", ""); err != nil {
 		return wire.ToConnectError(err)
 	}
-	return fmt.Errorf("send routes to proxy %s: %w", id, s.router.watchRoutes(ctx, req, stream.Send))
+	return fmt.Errorf("send routes to proxy %s: %w", id, s.router.watchRoutes(ctx, req, func(msg *proxyv1.WatchResponse) error {
+		if err := s.checkVersion(id); err != nil {
+			return err
+		}
+		return stream.Send(msg)
+	}))
 }
 
 // Position returns the newest version of the routing table.
@@ -76,7 +101,7 @@ func (s *routeService) Lookup(ctx context.Context, req *proxyv1.LookupRequest) (
 	if err != nil {
 		return nil, wire.ToConnectError(err)
 	}
-	resp := &proxyv1.LookupResponse{Route: routeFor(r, req)}
+	resp := &proxyv1.LookupResponse{Route: wire.RouteToWire(r)}
 	if n, ok := s.router.cluster.Routes.Node(r.Node); ok {
 		resp.Node = wire.NodeRouteToWire(n)
 	}
@@ -96,7 +121,7 @@ func (s *routeService) Wake(ctx context.Context, req *proxyv1.WakeRequest) (*pro
 	if err != nil {
 		return nil, wire.ToConnectError(err)
 	}
-	return &proxyv1.WakeResponse{Route: routeFor(r, req)}, nil
+	return &proxyv1.WakeResponse{Route: wire.RouteToWire(r)}, nil
 }
 
 // Sign finds the sandbox whose token produced a signature.
@@ -133,10 +158,16 @@ func (s *routeService) ListHolders(ctx context.Context, req *proxyv1.ListHolders
 
 // Report records a proxy's activity and status.
 func (s *routeService) Report(ctx context.Context, req *proxyv1.ReportRequest) (*proxyv1.ReportResponse, error) {
-	proxy, err := s.proxy(ctx)
+	proxy, err := s.member(ctx)
 	if err != nil {
 		return nil, err
 	}
+	if about := req.GetProxy(); about != nil && types.Level(about.GetRights()) < types.OldestLevel {
+		err := wire.ToConnectError(types.ErrTooOld(about.GetVersion()))
+		s.refused.Store(proxy, err)
+		return nil, err
+	}
+	s.refused.Delete(proxy)
 	all, behind := make([]types.Activity, 0, len(req.GetActivities())), cluster.ClockLag(wire.TimeFromWire(req.GetTime()), time.Now())
 	for _, w := range req.GetActivities() {
 		id, err := types.ParseSandboxID(w.GetId())
@@ -151,26 +182,3 @@ func (s *routeService) Report(ctx context.Context, req *proxyv1.ReportRequest) (
 	}
 	return &proxyv1.ReportResponse{AcknowledgedSequence: acknowledged, Within: durationpb.New(ReportWithin)}, nil
 }
-
-// proxyFeatures has the route features that a proxy supports.
-type proxyFeatures interface {
-	GetPorts() bool
-	GetTokens() bool
-}
-
-// routeFor converts a route for a proxy, and hides it if the proxy lacks a feature that it needs.
-func routeFor(r types.Route, to proxyFeatures) *proxyv1.Route {
-	w := wire.RouteToWire(r)
-	if isUnsupported(w, to) {
-		hide(w)
-	}
-	return w
-}
-
-// isUnsupported reports whether a route needs a feature that the proxy lacks. The proxy would then expose closed ports or reject valid tokens.
-func isUnsupported(w *proxyv1.Route, to proxyFeatures) bool {
-	return !to.GetPorts() && w.GetPorts().GetClosed() || !to.GetTokens() && w.GetAgentToken() != ""
-}
-
-// hide changes a route so that the proxy sends no requests to the sandbox.
-func hide(w *proxyv1.Route) { w.State, w.AgentToken = agentv1.State_STATE_UNSPECIFIED, "" }

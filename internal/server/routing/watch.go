@@ -6,8 +6,6 @@ import (
 	"sync"
 	"time"
 
-	"google.golang.org/protobuf/proto"
-
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/lib/retry"
 	proxyv1 "github.com/cloister-dev/cloister/internal/rpc/gen/proxy/v1"
@@ -30,9 +28,6 @@ const (
 // fails. A slow caller blocks only itself.
 func (rt *Router) watchRoutes(ctx context.Context, req *proxyv1.WatchRequest, send func(*proxyv1.WatchResponse) error) error {
 	at := req.GetVersion()
-	if !req.GetPorts() || !req.GetTokens() {
-		send = hideUnsupported(req, send)
-	}
 	if req.GetTable() != rt.cluster.Routes.Table {
 		at = 0
 	}
@@ -56,22 +51,6 @@ func (rt *Router) watchRoutes(ctx context.Context, req *proxyv1.WatchRequest, se
 		if err := rt.awaitRoutes(ctx, at, send); err != nil {
 			return err
 		}
-	}
-}
-
-// hideUnsupported wraps send to hide the routes that an older proxy does not support.
-func hideUnsupported(to proxyFeatures, send func(*proxyv1.WatchResponse) error) func(*proxyv1.WatchResponse) error {
-	beyond := func(r *proxyv1.Route) bool { return isUnsupported(r, to) }
-	return func(msg *proxyv1.WatchResponse) error {
-		if slices.ContainsFunc(msg.GetRoutes(), beyond) {
-			msg = proto.CloneOf(msg) // other watchers may share it
-			for _, r := range msg.GetRoutes() {
-				if beyond(r) {
-					hide(r)
-				}
-			}
-		}
-		return send(msg)
 	}
 }
 

@@ -389,31 +389,28 @@ func TestRoutesOfClosedPorts(t *testing.T) {
 	box := servertest.MustCreate(t, c, req)
 	servertest.MustCreate(t, c, servertest.MinuteRequest())
 	client := routeClient(t, c.Server, servertest.ProxyCaller)
-	for _, of := range []struct{ ports, tokens bool }{{true, true}, {false, true}, {true, false}} {
-		knows := of.ports && of.tokens
-		stream, err := client.Watch(t.Context(), &proxyv1.WatchRequest{Tokens: of.tokens, Ports: of.ports})
-		if err != nil {
-			t.Fatal(err)
-		}
-		found, err := client.Lookup(t.Context(), &proxyv1.LookupRequest{Tokens: of.tokens, Id: string(box.ID), Ports: of.ports})
-		if err != nil {
-			t.Fatal(err)
-		}
-		for _, r := range append(receive(t, stream).GetRoutes(), found.GetRoute()) {
-			closed := r.GetId() == string(box.ID)
-			if runs := stateIs(types.StateRunning)(r); runs != (knows || !closed) || closed != r.GetPorts().GetClosed() {
-				t.Errorf("proxy with features %+v received route %v", of, r)
-			}
-			if token := r.GetAgentToken(); closed && knows != (token != "") {
-				t.Errorf("proxy with features %+v received agent token %q", of, token)
-			}
-		}
-		if sum := types.TokenSum(found.GetRoute().GetTrafficSum()); !sum.Matches(c.Routing.TrafficToken(box)) {
-			t.Error("route's traffic hash does not match the traffic token")
-		}
-		if sum := types.TokenSum(found.GetRoute().GetAccessSum()); sum == "" || !sum.Matches(c.Routing.AccessToken(box)) {
-			t.Error("route's access hash does not match the access token")
-		}
-		_ = stream.Close()
+	stream, err := client.Watch(t.Context(), &proxyv1.WatchRequest{Tokens: true, Ports: true})
+	if err != nil {
+		t.Fatal(err)
 	}
+	found, err := client.Lookup(t.Context(), &proxyv1.LookupRequest{Tokens: true, Id: string(box.ID), Ports: true})
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, r := range append(receive(t, stream).GetRoutes(), found.GetRoute()) {
+		closed := r.GetId() == string(box.ID)
+		if !stateIs(types.StateRunning)(r) || closed != r.GetPorts().GetClosed() {
+			t.Errorf("the proxy received route %v", r)
+		}
+		if token := r.GetAgentToken(); closed && token == "" {
+			t.Errorf("the proxy received agent token %q", token)
+		}
+	}
+	if sum := types.TokenSum(found.GetRoute().GetTrafficSum()); !sum.Matches(c.Routing.TrafficToken(box)) {
+		t.Error("route's traffic hash does not match the traffic token")
+	}
+	if sum := types.TokenSum(found.GetRoute().GetAccessSum()); sum == "" || !sum.Matches(c.Routing.AccessToken(box)) {
+		t.Error("route's access hash does not match the access token")
+	}
+	_ = stream.Close()
 }

@@ -284,8 +284,6 @@ func TestBuildGetsTheProjectsEngine(t *testing.T) {
 func TestDrainMovesAContainerByItsFiles(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newContainerCluster(t, nil)
-		c.dedicated.Level = types.FeatureCauses.Level() - 1 // a fake node stores no causes
-		c.Join(t, c.dedicated)
 		servertest.RunServer(t, c.Server)
 		id := c.create(onEngine("")).ID
 		if _, err := c.Nodes.DrainNode(t.Context(), string(c.dedicated.ID), nodes.DrainRequest{MaxParallel: 1}); err != nil {

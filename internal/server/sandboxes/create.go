@@ -159,7 +159,7 @@ func (c *Manager) prepare(ctx context.Context, req *CreateRequest) (createSpec, 
 	if resolved.Egress, err = initialRules(ctx, c.cluster, req, &template, &build); err != nil {
 		return createSpec{}, err
 	}
-	resolved.Metadata = withInterval(req.Metadata, cmp.Or(template.CheckpointEvery, c.cluster.Defaults.Of(types.ScopeOf(ctx).Project()).CheckpointEvery, c.optionalInterval(req.CheckpointEvery)))
+	resolved.Metadata = withInterval(req.Metadata, cmp.Or(template.CheckpointEvery, c.cluster.Defaults.Of(types.ScopeOf(ctx).Project()).CheckpointEvery, req.CheckpointEvery))
 	resolved.Env = withPaths(req, &build.Guest)
 	resolved.Egress = inject.Apply(resolved.Egress, req.AllowInternet)
 	msg, err := c.createMessage(types.ScopeOf(ctx).Project(), template, build, resolved)
@@ -179,7 +179,7 @@ func (c *Manager) prepare(ctx context.Context, req *CreateRequest) (createSpec, 
 		vols.Release(err)
 		return createSpec{}, err
 	}
-	ask.Only, ask.MadeOn, msg.Volumes = vols.Node, ask.MadeOn.WithMounts(vols.Mounts), wire.MountsToWire(vols.Mounts)
+	ask.Only, msg.Volumes = vols.Node, wire.MountsToWire(vols.Mounts)
 	place := createQuota(msg)
 	place.Reserve = req.Reserve
 	return createSpec{quota: place, request: ask, msg: msg, template: template.ID, build: build.ID, imageBytes: build.ImageBytes, volumes: *vols, injection: inject}, nil
@@ -238,7 +238,7 @@ func schedulingRequest(t types.Template, b types.Build, msg *agentv1.CreateReque
 	}
 	switch {
 	case b.Checkpoint != "" && msg.GetCustomSize(): // the node boots the image and starts its services
-		req.Image, req.MadeOn = b.ImageDigest, types.Needing(types.FeatureBuildStages)
+		req.Image = b.ImageDigest
 	case b.Checkpoint == types.CheckpointMemory:
 		req.MadeOn = b.MadeOn
 	case b.MadeOn != nil && types.OlderGVisor(types.FirstGVisor, b.MadeOn.EngineVersion): // an older gVisor may not read its files
@@ -256,16 +256,6 @@ func schedulingRequest(t types.Template, b types.Build, msg *agentv1.CreateReque
 
 // withFeatures adds the features that a create needs from its node.
 func withFeatures(needs *types.Compatibility, msg *agentv1.CreateRequest) *types.Compatibility {
-	needs = needs.WithRules(wire.EgressFromWire(msg.GetEgress()))
-	if box := (types.Sandbox{Metadata: msg.GetMetadata()}); box.CheckpointEvery() > 0 {
-		needs = needs.Needing(types.FeatureRecoveryPoints)
-	}
-	if msg.GetGuest().GetStartup() != nil {
-		needs = needs.Needing(types.FeatureStartup)
-	}
-	if recipe.UsesSystemd(msg.GetGuest().GetEnv()) {
-		needs = needs.Needing(types.FeatureSystemd)
-	}
 	if recipe.StartsOnlyDocker(msg.GetGuest().GetEnv()) {
 		needs = needs.Needing(types.FeatureDockerService)
 	}
@@ -281,11 +271,6 @@ func (c *Manager) validate(req *CreateRequest) error {
 		}
 	}
 	return errors.Join(cluster.CheckMetadata(req.Metadata), checkReservedKeys(req.Metadata), applyMetadata(req), checkInterval(req.Metadata), cluster.CheckEnv(req.Env), req.Ports.Check(), req.Egress.Check())
-}
-
-// ownTokens reports whether new sandboxes get an agent token that differs from their client token. Every proxy must support that.
-func (c *Manager) ownTokens() bool {
-	return len(c.routing.ProxiesLacking(types.FeatureOwnTokens)) == 0
 }
 
 func (c *Manager) createMessage(p types.Project, t types.Template, b types.Build, req CreateRequest) (*agentv1.CreateRequest, error) {
@@ -311,7 +296,7 @@ func (c *Manager) createMessage(p types.Project, t types.Template, b types.Build
 		Secure: req.Secure || b.Secure, AllowInternet: req.AllowInternet && req.Egress == nil, IdempotencyKey: req.IdempotencyKey,
 		CustomSize: want != own, Guest: wire.GuestToWire(guestOf(&b, engine, req.Env, boots)), AutoPause: req.AutoPause,
 		AutoResume: req.AutoResume, IdleTimeout: req.IdleTimeout || t.IdleTimeout, Ports: wire.PortsToWire(req.Ports),
-		OwnToken: c.ownTokens(), Egress: wire.EgressToWire(req.Egress),
+		OwnToken: true, Egress: wire.EgressToWire(req.Egress),
 	}
 	if req.AutoPause {
 		if req.AutoResume && req.AutoPauseKind == types.CheckpointFiles && engine.SavesMemory() && want.GPUs == 0 {

@@ -3,7 +3,6 @@ package sandboxes_test
 import (
 	"context"
 	"errors"
-	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -368,14 +367,8 @@ func TestStatus(t *testing.T) {
 	servertest.MustCreate(t, c, servertest.MinuteRequest())
 	s, err := c.Sandboxes.Status(t.Context())
 	if err != nil || !s.Ready || s.Nodes[types.NodeReady] != 1 || s.Sandboxes[types.StateRunning] != 1 || s.Templates != 1 ||
-		s.Allocated.MilliCPU != 2000 || len(s.Behind) > 0 {
+		s.Allocated.MilliCPU != 2000 {
 		t.Errorf("%+v, %v", s, err)
-	}
-	old := servertest.NewNode("oldold")
-	old.Old = true
-	c.Join(t, old)
-	if s, err := c.Sandboxes.Status(t.Context()); err != nil || !slices.Equal(s.Behind, []string{"node-oldold"}) {
-		t.Errorf("with a node of an earlier version: %+v, %v", s, err)
 	}
 }
 
@@ -427,27 +420,6 @@ func BenchmarkCreate(b *testing.B) {
 			b.Fatal(err)
 		}
 	}
-}
-
-// TestPrivatePortsOnOldNodes checks that a sandbox with closed ports is not left open on a node that ignores the setting.
-func TestPrivatePortsOnOldNodes(t *testing.T) {
-	c := servertest.NewCluster(t, nil)
-	c.Node.Old = true
-	req := servertest.MinuteRequest()
-	req.Ports.Closed = true
-	if _, err := c.Sandboxes.Create(t.Context(), req); !errors.Is(err, errdefs.ErrUnsupported) || !strings.Contains(err.Error(), "upgrade the node") {
-		t.Errorf("Create with only an old node: %v", err)
-	}
-	c.Join(t, servertest.NewNode("bbbbbb"))
-	for range 3 {
-		if box := servertest.MustCreate(t, c, req); box.NodeID != "bbbbbb" || !box.Ports.Closed {
-			t.Errorf("created %+v", box)
-		}
-	}
-	if list, _ := c.Sandboxes.List(t.Context(), sandboxes.ListQuery{}); len(list.Sandboxes) != 3 {
-		t.Errorf("%d sandboxes are left", len(list.Sandboxes))
-	}
-	servertest.MustCreate(t, c, servertest.MinuteRequest())
 }
 
 func TestUnknownReservedMetadata(t *testing.T) {

@@ -146,9 +146,6 @@ func (c *Manager) sendEgress(ctx context.Context, id types.SandboxID, rules *typ
 }
 
 func (c *Manager) commandEgress(ctx context.Context, h cluster.Handle, rules *types.EgressRules) (types.Sandbox, error) {
-	if err := c.cluster.Nodes.RecordOf(h.Sandbox.NodeID).Require(types.FeatureEgressRules); err != nil {
-		return types.Sandbox{}, err
-	}
 	var resp *agentv1.SetEgressResponse
 	err := c.cluster.ShortCommand(ctx, &h, func(ctx context.Context) (err error) {
 		resp, err = h.Agent.SetEgress(ctx, &agentv1.SetEgressRequest{Id: string(h.Sandbox.ID), Egress: wire.EgressToWire(rules)})
@@ -168,9 +165,6 @@ func (c *Manager) EgressLog(ctx context.Context, id types.SandboxID, after time.
 	}
 	box, err := c.cluster.Locate(ctx, id)
 	if err != nil {
-		return nil, err
-	}
-	if err := c.cluster.Nodes.RecordOf(box.NodeID).Require(types.FeatureEgressRules); err != nil {
 		return nil, err
 	}
 	agent, err := c.cluster.Agent(box.NodeID)

@@ -25,7 +25,7 @@ func lastChange(n *servertest.Node) string {
 func TestOnlyLeaderOwnsTimeouts(t *testing.T) {
 	c := servertest.NewCluster(t, nil)
 	n := servertest.NewNode("bbbbbb")
-	resp, err := c.Nodes.Register(t.Context(), &nodev1.RegisterRequest{NodeId: string(n.ID)})
+	resp, err := c.Nodes.Register(t.Context(), &nodev1.RegisterRequest{Level: int32(types.CurrentLevel), NodeId: string(n.ID)})
 	if err != nil {
 		t.Fatal(err)
 	}

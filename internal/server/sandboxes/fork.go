@@ -145,7 +145,7 @@ func (c *Manager) forkOnce(ctx context.Context, id types.SandboxID, req ForkRequ
 	defer c.cluster.Nodes.Reserve(h.Sandbox.NodeID, types.Resources{}, false).Release(nil) // a drain must wait for the checkpoint
 	defer c.removeForkCheckpoint(ctx, h.Sandbox.NodeID, saved)
 	f.msg = forkMessage(h.Sandbox, point, req.Timeout)
-	f.msg.Metadata, f.msg.OwnToken = c.withCommandText(h.Sandbox.Project, types.StampOwner(ctx, f.msg.GetMetadata())), c.ownTokens()
+	f.msg.Metadata, f.msg.OwnToken = c.withCommandText(h.Sandbox.Project, types.StampOwner(ctx, f.msg.GetMetadata())), true
 	forks := c.startForks(ctx, f, &inject, req.Count)
 	if err := cmp.Or(caller.Err(), c.stopError(forks), f.drainError(forks)); err != nil {
 		c.killForks(context.WithoutCancel(ctx), id, forks)

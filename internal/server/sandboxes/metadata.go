@@ -29,13 +29,6 @@ func (c *Manager) SetMetadata(ctx context.Context, id types.SandboxID, changes m
 	if err != nil {
 		return types.Sandbox{}, err
 	}
-	needed := types.FeatureSetMetadata
-	if changes[types.KeyCheckpointEvery] != "" {
-		needed = types.FeatureRecoveryPoints
-	}
-	if err := c.cluster.Nodes.RecordOf(h.Sandbox.NodeID).Require(needed); err != nil {
-		return types.Sandbox{}, err
-	}
 	resp, err := h.Agent.SetMetadata(ctx, &agentv1.SetMetadataRequest{Id: string(id), Metadata: metadata})
 	if err = wire.FromNode(h.Sandbox.NodeID, err); err != nil {
 		return types.Sandbox{}, fmt.Errorf("set the metadata of sandbox %s: %w", id, err)

@@ -28,9 +28,6 @@ func (c *Manager) Mount(ctx context.Context, id types.SandboxID, req volumes.Mou
 	if !engine.MountsVolumes() {
 		return box, errdefs.Unsupportedf("sandbox %s runs on the engine %s, which does not support volumes", id, engine)
 	}
-	if err := c.cluster.Nodes.RecordOf(node).Require(types.FeatureLiveMount); err != nil {
-		return box, err
-	}
 	vols, err := c.volumes.ReserveFor(ctx, &h.Sandbox, req)
 	if err != nil {
 		return box, err
@@ -73,9 +70,6 @@ func (c *Manager) Unmount(ctx context.Context, id types.SandboxID, path string) 
 		return box, errdefs.NotFoundf("sandbox %s has no mount at %s", id, path)
 	}
 	node := h.Sandbox.NodeID
-	if err := c.cluster.Nodes.RecordOf(node).Require(types.FeatureUnmount); err != nil {
-		return box, err
-	}
 	resp, err := h.Agent.UnmountVolume(ctx, &agentv1.UnmountVolumeRequest{Id: string(id), Path: path})
 	if err != nil {
 		return box, fmt.Errorf("unmount in sandbox %s: %w", id, wire.FromNode(node, err))

@@ -1,7 +1,6 @@
 package sandboxes
 
 import (
-	"context"
 	"maps"
 	"slices"
 	"time"
@@ -58,24 +57,6 @@ func listOutdated(cl *cluster.Cluster, counted, listed types.Scope, templates []
 		}
 	}
 	return out
-}
-
-// NewerThan lists the sandboxes and builds of all projects that depend on a later gVisor version than the given one.
-func (c *Manager) NewerThan(ctx context.Context, version string) (boxes []types.Sandbox, builds []OutdatedBuild, err error) {
-	first, _ := cluster.Bounds()
-	c.cluster.Index.ScanOf(types.Scope{}, false, first, func(e *cluster.Entry) bool {
-		if types.OlderGVisor(version, e.Sandbox.GVisor()) {
-			boxes = append(boxes, e.Sandbox)
-		}
-		return true
-	})
-	templates, err := c.templates.OwnTemplates(types.InCluster(ctx))
-	for i := range templates {
-		builds = append(builds, taggedBuilds(&templates[i], func(b *types.Build) bool {
-			return b.MadeOn != nil && types.OlderGVisor(version, b.MadeOn.EngineVersion)
-		})...)
-	}
-	return boxes, builds, err
 }
 
 func taggedBuilds(t *types.Template, include func(*types.Build) bool) (out []OutdatedBuild) {

@@ -35,14 +35,6 @@ func withInterval(metadata map[string]string, fallback string) map[string]string
 	return out
 }
 
-// optionalInterval returns an interval that no user has asked for, unless it would exclude a node that cannot save recovery points.
-func (c *Manager) optionalInterval(interval string) string {
-	if interval == "" || slices.ContainsFunc(c.cluster.Nodes.Schedulable(), func(id types.NodeID) bool { return !c.cluster.Nodes.RecordOf(id).Has(types.FeatureRecoveryPoints) }) {
-		return ""
-	}
-	return interval
-}
-
 // RecoverRequest has the options of Recover.
 type RecoverRequest struct {
 	// Timeout is 0 for the sandbox's own.

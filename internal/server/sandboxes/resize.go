@@ -73,9 +73,6 @@ func (c *Manager) rebootNow(ctx context.Context, h cluster.Handle, size types.Re
 	if err := c.checkDamage(&h.Sandbox); err != nil {
 		return types.Sandbox{}, err
 	}
-	if err := c.cluster.Nodes.RecordOf(h.Sandbox.NodeID).Require(types.FeatureResize); err != nil {
-		return types.Sandbox{}, err
-	}
 	ctx, cancel := context.WithTimeout(ctx, resizeSteps*h.Sandbox.Resources.SaveTimeout(c.cluster.Limits.CreateDeadline))
 	defer cancel()
 	permitted, release, err := c.cluster.LockForResume(ctx, &h)

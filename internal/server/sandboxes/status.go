@@ -37,8 +37,6 @@ type NodeSummary struct {
 	Nodes     map[types.NodeState]int
 	Capacity  types.Resources
 	Allocated types.Resources
-	// Behind names the hosts whose older version prevents the cluster from restricting member permissions.
-	Behind []string
 }
 
 // Status returns a summary. For callers with cluster scope, it covers all projects.
@@ -72,7 +70,7 @@ func (c *Manager) Status(ctx context.Context) (Status, error) {
 }
 
 func (c *Manager) nodeSummary() NodeSummary {
-	m := NodeSummary{Nodes: make(map[types.NodeState]int), Behind: c.routing.OutdatedHosts()}
+	m := NodeSummary{Nodes: make(map[types.NodeState]int)}
 	for _, n := range c.cluster.Nodes.List(time.Now()) {
 		m.Nodes[n.State]++
 		if n.State != types.NodeDown {

@@ -81,8 +81,7 @@ func (c *Manager) tryWake(ctx context.Context, box types.Sandbox) (route types.R
 	if err != nil {
 		return types.Route{}, true, err
 	}
-	interrupted := box.AwaitsMemory() && c.cluster.Nodes.RecordOf(box.NodeID).Has(types.FeatureCauses) // a node of 0.4 does not mark it
-	woken, _, err := c.resume(ctx, h, ConnectRequest{Timeout: ownTimeout(&h.Sandbox), interrupted: interrupted})
+	woken, _, err := c.resume(ctx, h, ConnectRequest{Timeout: ownTimeout(&h.Sandbox), interrupted: box.AwaitsMemory()})
 	if errors.Is(err, errdefs.ErrConflict) { // a move may have started before the resume
 		now, ok := c.cluster.Index.Get(box.ID)
 		rejected := now.NodeID == box.NodeID && (now.State == types.StatePaused || now.State == types.StateResuming)

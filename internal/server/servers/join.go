@@ -103,7 +103,7 @@ func (m *Manager) readJoin(req *clusterv1.JoinServerRequest) (s types.Server, as
 	if len(s.Version)+len(s.Node) > maxField {
 		return s, ask, errdefs.Invalidf("version of %d bytes: the limit is %d", len(s.Version), maxField)
 	}
-	return s, ask, errors.Join(types.CheckMember(ask.Member.Member()), store.CheckMemberName(s.Name))
+	return s, ask, errors.Join(cluster.CheckNewHost(s.Version), types.CheckMember(ask.Member.Member()), store.CheckMemberName(s.Name))
 }
 
 // hasStarted reports whether an etcd member has run. A single server has.

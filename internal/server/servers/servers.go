@@ -134,9 +134,6 @@ func (m *Manager) List(ctx context.Context) (Overview, error) {
 	if err == nil {
 		all.Warnings = append(all.Warnings, m.approvalWarnings()...)
 	}
-	if err == nil && m.cfg.Leader != nil {
-		all.Warnings = append(all.Warnings, m.outdatedNodes()...)
-	}
 	return all, err
 }
 

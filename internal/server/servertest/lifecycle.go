@@ -122,6 +122,9 @@ func (n *Node) Pause(ctx context.Context, req *agentv1.PauseRequest) (*agentv1.P
 	if b.Reason = req.GetReason(); req.GetTimedOut() {
 		b.Reason = "timeout"
 	}
+	if b.Interrupted = req.GetCause() == string(types.CauseMove); b.GetInterrupted() {
+		b.Cause = req.GetCause()
+	}
 	n.turn(b, agentv1.State_STATE_PAUSING, "pausing")
 	if err := n.halfway(ctx); err != nil {
 		return nil, err
@@ -165,6 +168,7 @@ func (n *Node) Resume(ctx context.Context, req *agentv1.ResumeRequest) (*agentv1
 	}
 	n.allocated = n.allocated.Add(amount(b))
 	n.saved.resumes++
+	b.Cause, b.Interrupted = "", false
 	n.guard(b.GetId(), false)
 	b.CheckpointId, b.Reason = "", ""
 	b.PausedAt, b.PausedKind, b.PausedBytes, b.EndAt = nil, 0, 0, endAt(time.Now(), req.GetTimeout())

@@ -231,9 +231,6 @@ func (n *Node) offers(req *agentv1.FetchRequest) (bool, *agentv1.Sandbox) {
 func (n *Node) Store(_ context.Context, req *agentv1.StoreRequest) (*agentv1.StoreResponse, error) {
 	return &agentv1.StoreResponse{}, n.command("Store", req.GetCheckpointId(), func() error {
 		key := req.GetKeys()[req.GetCheckpointId()]
-		if n.Old {
-			key = nil
-		}
 		for _, b := range n.boxes {
 			if b.GetCheckpointId() == req.GetCheckpointId() {
 				n.moving.agents.store(req.GetCheckpointId(), copyOf(b), key)

@@ -64,8 +64,8 @@ type Node struct {
 	MaxImages int
 	// Stopping makes its reports announce a shutdown.
 	Stopping bool
-	// Old simulates release 0.1, which has level 0 and ignores port settings.
-	Old bool
+	// NoAgentTokens gives its sandboxes no agent token of their own, like those that release 0.1 has created.
+	NoAgentTokens bool
 
 	boxes        map[string]*agentv1.Sandbox
 	volumes      map[string]bool
@@ -235,9 +235,7 @@ func (n *Node) Create(ctx context.Context, req *agentv1.CreateRequest) (*agentv1
 		IdleTimeout: req.GetIdleTimeout(), Attempt: req.GetAttempt(), FirstTimeout: req.GetTimeout(), Ports: req.GetPorts(), Project: req.GetProject(), Volumes: req.GetVolumes(), Engine: req.GetEngine(),
 		NetworkAddress: n.addressFor(req.GetMetadata()), Egress: req.GetEgress(),
 	}
-	if n.Old {
-		b.Ports, b.Project, b.Volumes, b.NetworkAddress, b.Egress = nil, "", nil, "", nil
-	} else if req.GetOwnToken() && req.GetSecure() {
+	if !n.NoAgentTokens && req.GetOwnToken() && req.GetSecure() {
 		b.AgentToken = "agent-" + b.GetId()
 	}
 	n.remember(b, req)

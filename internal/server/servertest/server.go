@@ -120,9 +120,6 @@ func (c *Cluster) Register(tb testing.TB, n *Node) {
 	n.mu.Lock()
 	n.moving.agents = c.Agents
 	images, level := n.imageDigests(), n.Level
-	if n.Old {
-		level = 0
-	}
 	n.mu.Unlock()
 	engines := []*nodev1.Engine{{Name: "gvisor", Version: n.EngineVersion}}
 	if n.Machines {

@@ -63,7 +63,7 @@ func (s *Store) FinishedLevel(ctx context.Context) (types.Level, error) {
 	for _, r := range all {
 		stored[r.Name] = r.Value
 	}
-	return max(types.Level(stored["finished-level"]), types.LegacyFinishedLevel(stored["checkpoint-format"], stored["image-format"])), err
+	return max(types.Level(stored["finished-level"]), types.FinishedLevelOf(stored["checkpoint-format"], stored["image-format"])), err
 }
 
 // SetFinishedLevel stores that level, and the formats by which servers before 0.6 recognize it.

@@ -13,7 +13,7 @@ import (
 // NodeRecords stores nodes and their settings.
 type NodeRecords struct {
 	*base
-	nodes collection[types.StoredNode]
+	nodes collection[types.Node]
 }
 
 // maxName is the longest key of a record, in bytes.
@@ -37,14 +37,14 @@ func (nr *NodeRecords) PutNode(ctx context.Context, n types.Node) error {
 	if err := checkName("node id", string(n.ID)); err != nil {
 		return err
 	}
-	_, err := nr.nodes.put(ctx, string(n.ID), n.Stored())
+	_, err := nr.nodes.put(ctx, string(n.ID), n)
 	return err
 }
 
 // Node returns a node, or ErrNotFound.
 func (nr *NodeRecords) Node(ctx context.Context, id types.NodeID) (types.Node, error) {
 	r, err := nr.nodes.get(ctx, string(id))
-	return r.Value.Loaded(), err
+	return r.Value, err
 }
 
 // UpdateNode updates a node by compare-and-swap. change is called again after a concurrent write, and its error is returned unchanged.
@@ -54,12 +54,12 @@ func (nr *NodeRecords) UpdateNode(ctx context.Context, id types.NodeID, change f
 		if err != nil {
 			return types.Node{}, err
 		}
-		next := r.Value.Loaded()
+		next := r.Value
 		if err := change(&next); err != nil {
 			return types.Node{}, err
 		}
 		next.ID = id
-		_, err = nr.nodes.swap(ctx, r, next.Stored())
+		_, err = nr.nodes.swap(ctx, r, next)
 		if !isConflict(err) {
 			return next, err
 		}
@@ -72,7 +72,8 @@ func (nr *NodeRecords) Nodes(ctx context.Context) ([]types.Node, error) {
 	records, _, err := nr.nodes.list(ctx)
 	out := make([]types.Node, len(records))
 	for i := range records {
-		out[i] = records[i].Value.Loaded()
+		out[i] = records[i].Value
+		out[i].Level = max(out[i].Level, types.OldestLevel) // it cannot register again with less
 	}
 	return out, err
 }

@@ -177,7 +177,7 @@ func newRecords(b *base, seal sealer) *Store {
 		VMRecords:        newVMRecords(b),
 		WorkshopRecords:  newWorkshopRecords(b),
 		MemberRecords:    &MemberRecords{base: b, revocations: newRevocations()},
-		NodeRecords:      &NodeRecords{base: b, nodes: newCollection[types.StoredNode](b.client, "nodes", "node")},
+		NodeRecords:      &NodeRecords{base: b, nodes: newCollection[types.Node](b.client, "nodes", "node")},
 		PlacementRecords: &PlacementRecords{base: b},
 		TemplateRecords: &TemplateRecords{
 			base: b, templates: newCollection[storedTemplate](b.client, "templates", "template"),

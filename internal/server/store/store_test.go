@@ -380,9 +380,9 @@ func TestWatch(t *testing.T) {
 		}
 		seen, done := make(chan string, 16), make(chan error, 1)
 		go func() {
-			done <- watch(ctx, s.nodes, Watcher[types.StoredNode]{
-				Reset:  func(rs []Record[types.StoredNode], _ int64) { seen <- fmt.Sprintf("reset %d", len(rs)) },
-				Put:    func(r Record[types.StoredNode]) { seen <- "put " + r.Name },
+			done <- watch(ctx, s.nodes, Watcher[types.Node]{
+				Reset:  func(rs []Record[types.Node], _ int64) { seen <- fmt.Sprintf("reset %d", len(rs)) },
+				Put:    func(r Record[types.Node]) { seen <- "put " + r.Name },
 				Delete: func(name string, _ int64) { seen <- "delete " + name },
 			})
 		}()
@@ -420,7 +420,7 @@ func TestFollowAfterCompaction(t *testing.T) {
 	if _, err := s.client.Compact(ctx, s.Status().Revision); err != nil {
 		t.Fatal(err)
 	}
-	err := follow(ctx, s.nodes, 1, Watcher[types.StoredNode]{Put: func(Record[types.StoredNode]) {}})
+	err := follow(ctx, s.nodes, 1, Watcher[types.Node]{Put: func(Record[types.Node]) {}})
 	if !errors.Is(err, errCompacted()) {
 		t.Errorf("follow from a compacted revision: %v", err)
 	}
@@ -430,8 +430,8 @@ func TestWatchEndsWithStore(t *testing.T) {
 	s := open(t, t.TempDir())
 	started, done := make(chan struct{}), make(chan error, 1)
 	go func() {
-		done <- watch(context.Background(), s.nodes, Watcher[types.StoredNode]{
-			Reset: func([]Record[types.StoredNode], int64) { close(started) },
+		done <- watch(context.Background(), s.nodes, Watcher[types.Node]{
+			Reset: func([]Record[types.Node], int64) { close(started) },
 		})
 	}()
 	<-started

@@ -333,7 +333,7 @@ func TestUploadSignature(t *testing.T) {
 // TestNodeSecretCannotSignUploads checks that an upload link that is signed with the nodes' secret is rejected.
 func TestNodeSecretCannotSignUploads(t *testing.T) {
 	c := servertest.NewCluster(t, nil)
-	resp, err := c.Nodes.Register(t.Context(), &nodev1.RegisterRequest{NodeId: "aaaaaa"})
+	resp, err := c.Nodes.Register(t.Context(), &nodev1.RegisterRequest{Level: int32(types.CurrentLevel), NodeId: "aaaaaa"})
 	if err != nil {
 		t.Fatal(err)
 	}

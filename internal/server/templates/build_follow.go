@@ -241,7 +241,7 @@ func (bd *builder) buildAt(ctx context.Context, node types.NodeID, req *agentv1.
 		}
 		if p := w.GetCheckpoint(); p != nil {
 			b.Result.Checkpoint, b.Result.CheckpointBytes, b.checkpoint = wire.CheckpointKind(p.GetKind()), p.GetBytes(), p.GetId()
-			b.Result.MadeOn = bd.cluster.Nodes.Compatibility(node).Public()
+			b.Result.MadeOn = bd.cluster.Nodes.Compatibility(node)
 		}
 	case agentv1.BuildState_BUILD_STATE_FAILED:
 		if b.State = types.BuildFailed; w.GetRetryAfter() != nil {

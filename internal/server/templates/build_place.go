@@ -36,33 +36,15 @@ func isPlain(msg *agentv1.BuildRequest) bool {
 
 // featuresOf returns what a build needs from its node.
 func featuresOf(msg *agentv1.BuildRequest) (needs *types.Compatibility) {
-	if msg.GetEgress() != nil {
-		needs = needs.Needing(types.FeatureEgressRules)
-	}
-	if msg.GetImageMode() != "" {
-		needs = needs.Needing(types.FeatureDockerMode)
-	}
-	if recipe.UsesSystemd(msg.GetBaseGuest().GetEnv()) {
-		needs = needs.Needing(types.FeatureSystemd)
-	}
 	if recipe.StartsOnlyDocker(msg.GetBaseGuest().GetEnv()) {
 		needs = needs.Needing(types.FeatureDockerService)
 	}
 	for _, s := range msg.GetSteps() {
-		if s.GetType() == recipe.Env && slices.Contains(s.GetArgs(), recipe.ServicesVariable) && slices.Contains(s.GetArgs(), recipe.ServicesSystemd) {
-			needs = needs.Needing(types.FeatureSystemd)
-		}
 		if recipe.StartsOnlyDocker(recipe.Step{Type: s.GetType(), Args: s.GetArgs()}.Variables()) {
 			needs = needs.Needing(types.FeatureDockerService)
 		}
 		if (recipe.Step{Type: s.GetType(), Args: s.GetArgs()}).HasNewModifiers() {
 			needs = needs.Needing(types.FeatureModifiers)
-		}
-		if recipe.IsExtended(s.GetType()) {
-			needs = needs.Needing(types.FeatureBuildStages)
-		}
-		if msg.GetSdk() && (recipe.Step{Type: s.GetType(), Args: s.GetArgs()}).SetsBuildOnly(msg.GetBuildEnv()) {
-			needs = needs.Needing(types.FeatureBuildEnv)
 		}
 		if msg.GetSdk() && msg.GetBuildEnv() == types.BuildEnvNonSecret && (recipe.Step{Type: s.GetType(), Args: s.GetArgs()}).SetsLogin() {
 			needs = needs.Needing(types.FeatureBuildLogins)

@@ -128,7 +128,7 @@ func TestEnsureTemplate(t *testing.T) {
 	c.Restart(t, nil)
 	c.Agents.Set("aaaaaa", c.Node)
 	_, err = c.Nodes.Register(t.Context(), &nodev1.RegisterRequest{
-		NodeId: "aaaaaa", Capacity: nil, Engines: []*nodev1.Engine{{Name: "gvisor"}},
+		Level: int32(types.CurrentLevel), NodeId: "aaaaaa", Capacity: nil, Engines: []*nodev1.Engine{{Name: "gvisor"}},
 	})
 	if err != nil {
 		t.Fatal(err)

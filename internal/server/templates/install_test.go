@@ -87,10 +87,6 @@ func TestInstallErrors(t *testing.T) {
 	wantKind(t, err, errdefs.ErrNotFound, "typo")
 	_, _, err = c.Templates.Install(t.Context(), "code-interpreter-v1", templates.InstallSpec{Options: []string{"cobol"}})
 	wantKind(t, err, errdefs.ErrInvalid, "java")
-	c.Node.Level = 2
-	c.Join(t, c.Node)
-	_, _, err = c.Templates.Install(t.Context(), "desktop", templates.InstallSpec{})
-	wantKind(t, err, errdefs.ErrUnavailable, "earlier version")
 }
 
 func TestStageCannotReadHost(t *testing.T) {

@@ -19,7 +19,7 @@ const baseImageOwner = "baseimage"
 // listImages returns the images that a node stores for templates.
 func (c *Manager) listImages(ctx context.Context, node types.NodeID) ([]*agentv1.TemplateImage, error) {
 	agent, err := c.cluster.Agent(node)
-	if err != nil || !c.cluster.Nodes.RecordOf(node).Has(types.FeatureListImages) {
+	if err != nil {
 		return nil, err
 	}
 	ctx, cancel := context.WithTimeout(ctx, c.cluster.Limits.CallDeadline)

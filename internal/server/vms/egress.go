@@ -41,9 +41,6 @@ func (vs *Manager) ApplyCeiling(ctx context.Context, id types.VMID) error {
 
 // putEgress has the node enforce v's rules before it stores them, so that the record shows no rules that are not in effect.
 func (vs *Manager) putEgress(ctx context.Context, v *types.VM) error {
-	if n, known := vs.cluster.Nodes.Record(v.Node); known && !n.Has(types.FeatureEgressRules) {
-		return errdefs.Unsupportedf("node %s of VM %s runs an earlier version without outbound rules: upgrade it", n.Name, v.Name)
-	}
 	if err := vs.put(ctx, v.Node, v, nil, 0); err != nil {
 		return fmt.Errorf("set the outbound rules of VM %s: %w", v.Name, err)
 	}

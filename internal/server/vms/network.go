@@ -49,11 +49,8 @@ func (vs *Manager) addresses() map[string]bool {
 	return used
 }
 
-// needNetworks restricts a VM that is in a network to nodes with LabelNetworks, and one with outbound rules to nodes that enforce them.
+// needNetworks restricts a VM that is in a network to nodes with LabelNetworks.
 func needNetworks(ask *scheduler.Request, v *types.VM) error {
-	if v.Egress != nil {
-		ask.MadeOn = types.Needing(types.FeatureEgressRules)
-	}
 	if v.Member.Network == "" {
 		return nil
 	}

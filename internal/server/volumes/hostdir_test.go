@@ -79,9 +79,6 @@ func TestHostDirRequests(t *testing.T) {
 
 func TestSubPathsFromMetadata(t *testing.T) {
 	c := servertest.NewCluster(t, nil)
-	old := servertest.NewNode("bbbbbb")
-	old.Level = 2
-	c.Join(t, old)
 	v := makeVolume(t, c, volumes.Request{Name: "data", Host: types.HostDir{Path: "/srv/a"}})
 	req := requestWithMounts("data:/in")
 	req.Metadata = map[string]string{types.KeyMounts: "data/in:/in:ro, data/out:/out"}
@@ -151,13 +148,6 @@ func TestUnmountReleasesTheVolume(t *testing.T) {
 		}
 	}
 	unmount("data", errdefs.ErrInvalid)
-	c.Node.Level = types.FeatureUnmount.Level() - 1
-	c.Join(t, c.Node)
-	if _, err := c.Sandboxes.Unmount(t.Context(), box.ID, "/data"); !errors.Is(err, errdefs.ErrUnsupported) || !strings.Contains(err.Error(), "upgrade it") {
-		t.Errorf("on an older node: %v", err)
-	}
-	c.Node.Level = types.CurrentLevel
-	c.Join(t, c.Node)
 	unmount("/data/", nil)
 	unmount("/data", errdefs.ErrNotFound)
 	box = servertest.MustCreate(t, c, req)

@@ -207,19 +207,6 @@ func TestFailedCreateReleasesVolumes(t *testing.T) {
 	}
 }
 
-// TestVolumesAndOldNodes checks that an older node gets no sandbox whose volumes it would ignore.
-func TestVolumesAndOldNodes(t *testing.T) {
-	c := servertest.NewCluster(t, nil)
-	makeVolume(t, c, volumes.Request{Name: "v"})
-	c.Node.Old = true
-	if _, err := c.Sandboxes.Create(t.Context(), requestWithMounts("v:/v")); !errors.Is(err, errdefs.ErrUnsupported) || !strings.Contains(err.Error(), "does not support volumes") {
-		t.Errorf("%v", err)
-	}
-	if c.Node.Load().GetSandboxes() > 0 {
-		t.Error("old node runs a sandbox without its volume")
-	}
-}
-
 // TestVolumeSnapshotAndClone creates a snapshot and a clone, and checks that neither is allowed while a sandbox writes.
 func TestVolumeSnapshotAndClone(t *testing.T) {
 	c := servertest.NewCluster(t, nil)

@@ -34,13 +34,16 @@ func TestSSHOnQEMU(t *testing.T) {
 	w.create(t, "--engine qemu").useClients(t)
 }
 
-// TestSSHOnAReleasedNode upgrades only the server. The node and the guest agent are those of the oldest release.
-func TestSSHOnAReleasedNode(t *testing.T) {
+// TestSSHWithTheOldestAgent upgrades a cluster while a sandbox of the oldest release runs.
+func TestSSHWithTheOldestAgent(t *testing.T) {
 	harness.NeedRoot(t)
 	w := newWorkstation(t, harness.Shape{Nodes: 1, Program: harness.Released(t)}).create(t, "")
-	w.Server.Signal(unix.SIGTERM)
-	w.Server.Use(harness.Binary(t))
+	for _, m := range []*harness.Machine{w.Nodes[0], w.Server} {
+		m.Signal(unix.SIGTERM)
+		m.Use(harness.Binary(t))
+	}
 	w.Server.Again()
+	w.Nodes[0].Again()
 	w.run(t, "until ssh $BOX true; do sleep 0.2; done") // the node has reconnected
 	t.Run("commands", w.commands)
 	t.Run("files", w.files)

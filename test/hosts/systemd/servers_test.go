@@ -144,7 +144,13 @@ func TestInstallGrowsReleasedCluster(t *testing.T) {
 	n1.Write("/root/all.yaml", light(lab, asYAML))
 	n1.ok(old+" install -i hosts.ini --yes --config all.yaml", "s2 node done")
 	ids := []string{s1.ok(createOn + "s2"), s1.ok(createOn + "n1")}
-	checkOrder(t, n1.ok(lab.Share()+"/"+install, threeServers, "The cluster is ready"), "healthy with|joining$", "s1,s2,s2,s3,s3,n1")
+	for _, h := range []host{s2, s3, n1, s1} { // 0.2 allows no rolling upgrade
+		h.ok("systemctl stop cloister; install " + lab.Share() + "/cloister $(command -v cloister)")
+	}
+	for _, h := range []host{s1, s2, s3, n1} {
+		h.ok("systemctl start cloister")
+	}
+	checkOrder(t, n1.ok(install, threeServers, "The cluster is ready"), "joining$", "s2,s3")
 
 	s1.lead()
 	n1.Write("/root/all.yaml", light(lab, asYAML)+"max-sandboxes: 77\n")

@@ -64,15 +64,15 @@ const (
 )
 
 func (h *sandboxHandler) create(w http.ResponseWriter, r *http.Request) error {
-	return h.createWith(w, r, defaultTimeout, false)
+	return h.createWith(w, r, defaultTimeout)
 }
 
 func (h *sandboxHandler) createLegacy(w http.ResponseWriter, r *http.Request) error {
-	return h.createWith(w, r, defaultTimeoutOld, h.cluster.Limits.AllowInsecure)
+	return h.createWith(w, r, defaultTimeoutOld)
 }
 
-// createWith creates a sandbox. Its agent requires a token, unless allowInsecure is set and the request does not ask for one.
-func (h *sandboxHandler) createWith(w http.ResponseWriter, r *http.Request, timeout int64, allowInsecure bool) error {
+// createWith creates a sandbox, whose agent always requires a token.
+func (h *sandboxHandler) createWith(w http.ResponseWriter, r *http.Request, timeout int64) error {
 	var body newSandbox
 	if err := httpio.Read(w, r, &body); err != nil {
 		return err
@@ -94,7 +94,7 @@ func (h *sandboxHandler) createWith(w http.ResponseWriter, r *http.Request, time
 	if err := httpio.CallerOf(r).CheckSecrets(injection.SecretsOf(req.Injection)); err != nil {
 		return err
 	}
-	req.Secure = !allowInsecure || body.Secure || req.Ports.Closed // an open agent would bypass closed ports
+	req.Secure = true
 	req.IdempotencyKey, req.Caller = r.Header.Get("Idempotency-Key"), httpio.CallerOf(r).KeyID
 	req.Puller = httpio.CallerOf(r).Puller()
 	box, err := h.createSandbox(w, r, req)

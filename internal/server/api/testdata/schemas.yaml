@@ -1074,7 +1074,7 @@ Status:
   sandboxes: Number of sandboxes by state.
   frozen: Number of running sandboxes that are frozen because their node is low on disk space or memory.
   sandboxes_here: Number of sandboxes by state in the request's project, if sandboxes covers all projects.
-  behind: Nodes whose older version restricts less what members may request from each other. The other nodes stay compatible until these are upgraded.
+  behind: Always absent, because a server refuses hosts before 0.6.
   backup: Only for cluster administrators.
   upgrade_pending: Sandboxes share no memory until `cloister upgrade --finish`. Only for cluster administrators.
   image_format: 1 while new images stay compatible with releases before 0.5, and 2 after `cloister upgrade --finish`. Only for cluster administrators.

@@ -24,7 +24,7 @@ func statusToWire(s sandboxes.Status) client.Status {
 	w := client.Status{
 		Version: s.Version, StartedAt: s.StartedAt.UTC(), Ready: s.Ready, APIURL: s.APIURL, ProxyURL: s.ProxyURL, Domain: s.Domain,
 		Nodes: make(map[string]int, len(s.Nodes)), Sandboxes: make(map[string]int, len(s.Sandboxes)), Templates: s.Templates, Frozen: s.Frozen,
-		Capacity: resourcesToWire(s.Capacity), Allocated: resourcesToWire(s.Allocated), Behind: s.Behind, Outdated: outdatedToWire(s.Outdated),
+		Capacity: resourcesToWire(s.Capacity), Allocated: resourcesToWire(s.Allocated), Outdated: outdatedToWire(s.Outdated),
 	}
 	if s.Project != "" {
 		w.Project = s.Project.String()
