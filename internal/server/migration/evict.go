@@ -40,7 +40,7 @@ func (p *copyPlan) evictJob() Job {
 
 // yields reports whether a build has only the cluster's default placement, which a node that is nearly full may ignore for it.
 func (p *copyPlan) yields(t *types.Template, b *types.Build) bool {
-	return t.Placement == nil && templates.CanPull(b) && (p.limits.TemplatePlacement > 0 || templates.IsImage(t))
+	return t.Placement == nil && (templates.CanPull(b) || p.limits.Bucket && p.upgraded) && (p.limits.TemplatePlacement > 0 || templates.IsImage(t))
 }
 
 // wantedCopies returns the highest placement of each image. An eviction below it would only cause a prefetch.
@@ -152,7 +152,7 @@ func (mg *Migrator) evictImages(ctx context.Context, j Job, need int64) (evicted
 	var last []string
 	for _, digest := range unused.GetImageDigests() {
 		req := e.begin(ctx, digest)
-		if _, ok := j.storable[digest]; ok && req == nil && j.copies[digest] == 0 {
+		if _, ok := j.storable[digest]; ok && req == nil && (j.copies[digest] == 0 || e.tight && j.tightCopies[digest] == 0) {
 			last = append(last, digest)
 		}
 		if low, err := e.evictImage(ctx, j.Node, req); !low || time.Now().After(until) {
@@ -172,7 +172,7 @@ func (e *eviction) begin(ctx context.Context, digest string) *agentv1.EvictImage
 	copies := e.job.copies[digest]
 	_, storable := e.job.storable[digest]
 	if fewer := e.job.tightCopies[digest]; e.tight && fewer != copies {
-		copies, storable = fewer, false
+		copies = fewer
 		e.Replication.yielded.Store(digest, true)
 	}
 	if copies < 0 {

@@ -30,6 +30,8 @@ type bucketCluster struct {
 	t    *testing.T
 	dir  string
 	stop func()
+	// placement is the setting template-placement.
+	placement int
 }
 
 func withBucketCluster(t *testing.T, name string, test func(c *bucketCluster)) {
@@ -60,7 +62,9 @@ func (c *bucketCluster) build(name string) {
 
 func (c *bucketCluster) restart() {
 	c.stop()
-	c.Restart(c.t, func(cfg *server.Config) { cfg.Limits.Bucket, cfg.Dir = true, c.dir })
+	c.Restart(c.t, func(cfg *server.Config) {
+		cfg.Limits.Bucket, cfg.Limits.TemplatePlacement, cfg.Dir = true, c.placement, c.dir
+	})
 	c.Join(c.t, c.Node)
 	c.Server.Cluster.SetFinished(types.FeatureBucketImages.Level())
 	c.stop = servertest.RunServer(c.t, c.Server)
@@ -98,6 +102,17 @@ func (c *bucketCluster) place() error {
 func (c *bucketCluster) push(node types.NodeID) error {
 	_, _, err := c.Templates.PushTemplate(c.t.Context(), templates.PushRequest{Template: "app", Destination: "registry.test/app", Node: node})
 	return err
+}
+
+func TestDefaultPlacementYieldsToTheBucket(t *testing.T) {
+	withBucketCluster(t, "two copies", func(c *bucketCluster) {
+		c.placement = 2
+		c.restart()
+		c.fill()
+		c.want(false, 1)
+		c.check(c.create())
+		c.want(true, 1)
+	})
 }
 
 func TestImageReturnsFromBucket(t *testing.T) {
