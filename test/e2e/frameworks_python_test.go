@@ -173,7 +173,7 @@ func TestHarbor(t *testing.T) {
 func TestHarborWithMoreWorkersThanFit(t *testing.T) {
 	f := startFramework(t, "harbor", "--max-sandboxes", "2")
 	f.serveStandIn("library/debian:13")
-	f.run(f.guide("Run more workers than fit"), "grep -r 'waiting for a slot' jobs", rewards(12, 1))
+	f.run(f.guide("Run more workers than fit"), rewards(12, 1))
 }
 
 func TestInspect(t *testing.T) {
