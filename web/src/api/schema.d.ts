@@ -5512,7 +5512,7 @@ export interface components {
             api_url: string;
             /** @description Only for cluster administrators. */
             backup?: components["schemas"]["BackupStatus"];
-            /** @description Nodes whose older version restricts less what members may request from each other. The other nodes stay compatible until these are upgraded. */
+            /** @description Always absent, because a server refuses hosts before 0.6. */
             behind?: string[];
             capacity: components["schemas"]["Resources"];
             /** @description Set if sandboxes have host names of the form PORT-ID.DOMAIN. May include a port. */
