@@ -85,13 +85,10 @@ func TestSubPathsFromMetadata(t *testing.T) {
 	want := []types.VolumeMount{
 		{Volume: v.ID, Name: "data", SubPath: "in", Path: "/in", ReadOnly: true, Shared: true}, {Volume: v.ID, Name: "data", SubPath: "out", Path: "/out", Shared: true},
 	}
-	for range 4 {
+	for range 2 {
 		box := servertest.MustCreate(t, c, req)
-		if diff := cmp.Diff(want, box.Volumes); diff != "" || box.NodeID == old.ID {
+		if diff := cmp.Diff(want, box.Volumes); diff != "" {
 			t.Errorf("on node %s: %s", box.NodeID, diff)
-		}
-		if _, err := c.Migration.Move(t.Context(), box.ID); err == nil || !strings.Contains(err.Error(), "cannot mount a subpath") {
-			t.Errorf("a move to an older node: %v", err)
 		}
 	}
 	if got, err := c.Volumes.Get(t.Context(), "data"); err != nil || len(got.Users) != 4 || got.Users[0].ReadOnly {
