@@ -8,11 +8,11 @@ import (
 	"os"
 	"path"
 	"strings"
-	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/cloister-dev/cloister/internal/cli/command"
+	"github.com/cloister-dev/cloister/internal/rpc/clientconn"
 	"github.com/cloister-dev/cloister/internal/rpc/gen/envd/filesystem"
 )
 
@@ -24,7 +24,7 @@ type Files interface {
 	Stat(ctx context.Context, remote string) (*filesystem.EntryInfo, error)
 	IsDir(ctx context.Context, remote string) bool
 	Upload(ctx context.Context, remote string, r io.Reader, length int64) (string, error)
-	Put(ctx context.Context, remote string, r io.Reader, length int64, mode fs.FileMode, modified time.Time) error
+	Put(ctx context.Context, remote string, r io.Reader, a clientconn.Attributes) error
 	Download(ctx context.Context, remote string, open func() (io.Writer, error)) error
 	// PutTree and Tree transfer the contents of a directory as a tar stream.
 	PutTree(ctx context.Context, remote string, packed io.Reader) error
@@ -157,7 +157,7 @@ func (c *Copier) copyFileIn(ctx context.Context, local, remote string) error {
 	if info.Mode().IsRegular() {
 		length = info.Size()
 	}
-	return c.Guest.Put(ctx, remote, f, length, c.remoteMode(info.Mode().Perm()), info.ModTime())
+	return c.Guest.Put(ctx, remote, f, clientconn.Attributes{Length: length, Mode: c.remoteMode(info.Mode().Perm()), Modified: info.ModTime()})
 }
 
 // CopyOut downloads a file or directory to a local path.

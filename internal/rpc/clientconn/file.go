@@ -80,10 +80,17 @@ func (g *Guest) filesURL(route, remote string) string {
 	return g.URL + route + "?" + url.Values{"path": {remote}, "username": {g.user}}.Encode()
 }
 
-// attributes returns the query that gives an uploaded file a mode and a modification time.
-func attributes(mode fs.FileMode, modified time.Time) url.Values {
-	query := permit(int(mode.Perm()))
-	query.Set("modified", modified.UTC().Format(time.RFC3339Nano))
+// Attributes describe an uploaded file.
+type Attributes struct {
+	// Length is -1 if it is unknown.
+	Length   int64
+	Mode     fs.FileMode
+	Modified time.Time
+}
+
+func (a Attributes) query() url.Values {
+	query := permit(int(a.Mode.Perm()))
+	query.Set("modified", a.Modified.UTC().Format(time.RFC3339Nano))
 	return query
 }
 
@@ -93,12 +100,12 @@ type writtenFile struct {
 }
 
 // Put is like Upload, and also sets the permissions and the modification time. An agent before 0.7 does not set the time.
-func (g *Guest) Put(ctx context.Context, remote string, r io.Reader, length int64, mode fs.FileMode, modified time.Time) error {
-	file, err := g.upload(ctx, remote, "&"+attributes(mode, modified).Encode(), r, length)
+func (g *Guest) Put(ctx context.Context, remote string, r io.Reader, a Attributes) error {
+	file, err := g.upload(ctx, remote, "&"+a.query().Encode(), r, a.Length)
 	if err != nil || file.Exact {
 		return err
 	}
-	return g.chmod(ctx, file.Path, mode.Perm(), 0o644)
+	return g.chmod(ctx, file.Path, a.Mode.Perm(), 0o644)
 }
 
 // Upload writes length bytes of r, or all of r if length is -1, to a file in the sandbox and returns its absolute path.

@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
-	"io/fs"
 	"maps"
 	"net/http"
 	"net/url"
@@ -125,8 +124,8 @@ func (v *Volume) Upload(ctx context.Context, remote string, r io.Reader, length 
 }
 
 // Put is like Upload, and also sets the permissions and the modification time.
-func (v *Volume) Put(ctx context.Context, remote string, r io.Reader, length int64, mode fs.FileMode, modified time.Time) error {
-	_, err := v.entry(ctx, &volumeRequest{op: "PUT file", path: remote, query: attributes(mode, modified), body: io.NopCloser(r), length: length})
+func (v *Volume) Put(ctx context.Context, remote string, r io.Reader, a Attributes) error {
+	_, err := v.entry(ctx, &volumeRequest{op: "PUT file", path: remote, query: a.query(), body: io.NopCloser(r), length: a.Length})
 	return err
 }
 

@@ -34,7 +34,7 @@ func TestVolumePermissions(t *testing.T) {
 	if _, err := v.Upload(t.Context(), "/f", strings.NewReader("text"), 4); err != nil {
 		t.Error(err)
 	}
-	if err := v.Put(t.Context(), "/f", strings.NewReader("key"), 3, 0o600, time.Now()); err != nil {
+	if err := v.Put(t.Context(), "/f", strings.NewReader("key"), Attributes{Length: 3, Mode: 0o600, Modified: time.Now()}); err != nil {
 		t.Error(err)
 	}
 	want := []string{"PUT 438 text", "PUT 384 key"}
