@@ -108,7 +108,11 @@ func TestDefaultPlacementYieldsToTheBucket(t *testing.T) {
 	withBucketCluster(t, "two copies", func(c *bucketCluster) {
 		c.placement = 2
 		c.restart()
-		c.fill()
+		c.wait()
+		c.Node.MaxImages = 1
+		_, err := c.Migration.MakeRoom(c.t.Context(), c.Node.ID, 1, true)
+		c.check(err)
+		c.Node.MaxImages = 0
 		c.want(false, 1)
 		c.check(c.create())
 		c.want(true, 1)

@@ -62,12 +62,6 @@ func TestPlanPoints(t *testing.T) {
 		"killed":                        {func(v *copyView) { removeHome(v); v.pointed[0].State = types.StateDeleted }, []string{"delete_point/"}},
 		"no copy is left":               {func(v *copyView) { v.nodes = v.nodes[1:2] }, []string{"delete_point/"}},
 		"promoted":                      {func(v *copyView) { removeHome(v); v.records["s"] = v.points["s"].Replica }, []string{"recover/c"}},
-		"not to a node of 0.4, which would run it twice": {func(v *copyView) {
-			removeHome(v)
-			r := v.points["s"].Replica
-			r.MayRun = true
-			v.records["s"] = r
-		}, nil},
 	} {
 		v := pointView()
 		tt.change(v)

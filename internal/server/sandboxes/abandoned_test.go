@@ -23,7 +23,7 @@ func attempts(t *testing.T) (first, second context.Context) {
 
 func wantRunning(t *testing.T, c *servertest.Cluster, want int) {
 	t.Helper()
-	if got := c.Server.Cluster.Index.States(types.Scope{})[types.StateRunning]; got != want {
+	if got := c.Cluster.Index.States(types.Scope{})[types.StateRunning]; got != want {
 		t.Errorf("%d sandboxes run, want %d", got, want)
 	}
 }

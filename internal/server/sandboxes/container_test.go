@@ -335,7 +335,7 @@ func TestEmulatedGuestsShareNoNodeWithOtherProjects(t *testing.T) {
 	want := func(when string, allowed bool) {
 		t.Helper()
 		_, createErr := c.Sandboxes.Create(t.Context(), onEngine("qemu"))
-		for _, err := range []error{createErr, c.Server.Cluster.CheckVMStart(slow.ID)} {
+		for _, err := range []error{createErr, c.Cluster.CheckVMStart(slow.ID)} {
 			if allowed != (err == nil) || !allowed && !strings.Contains(err.Error(), "require-kvm") {
 				t.Errorf("%s: got %v", when, err)
 			}

@@ -130,9 +130,9 @@ func AutoResumeRequest() sandboxes.CreateRequest {
 // RefuseAtOnce makes the default project's requests fail on a full node instead of waiting.
 func RefuseAtOnce(t *testing.T, c *Cluster) {
 	t.Helper()
-	defaults := c.Server.Cluster.Defaults.Of("")
+	defaults := c.Cluster.Defaults.Of("")
 	defaults.CreateWait = types.IntervalOff
-	if err := c.Server.Cluster.Defaults.Set(t.Context(), "", defaults); err != nil {
+	if err := c.Cluster.Defaults.Set(t.Context(), "", defaults); err != nil {
 		t.Fatal(err)
 	}
 }

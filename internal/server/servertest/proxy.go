@@ -18,7 +18,7 @@ import (
 // ReportActivity sends an activity report as the proxy pppppp, and returns the acknowledged sequence number.
 func ReportActivity(t *testing.T, c *server.Server, sequence int64, full bool, uses ...*proxyv1.Activity) int64 {
 	t.Helper()
-	resp, err := c.Routing.RouteService(ProxyCaller, c.Sandboxes.Wake).Report(t.Context(), &proxyv1.ReportRequest{Sequence: sequence, Full: full, Activities: uses, Proxy: &proxyv1.Proxy{Version: "v1"}})
+	resp, err := c.Routing.RouteService(ProxyCaller, c.Sandboxes.Wake).Report(t.Context(), &proxyv1.ReportRequest{Sequence: sequence, Full: full, Activities: uses, Proxy: &proxyv1.Proxy{Version: "v1", Rights: int32(types.CurrentLevel)}})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -138,7 +138,7 @@ func (c *Cluster) Register(tb testing.TB, n *Node) {
 	}
 	resp, err := c.Nodes.Register(ctx, &nodev1.RegisterRequest{
 		NodeId: string(n.ID), Name: "node-" + string(n.ID), Version: "test", Architecture: "amd64", Kernel: "6.1",
-		Address: n.Address, Engines: engines, CpuFeatures: n.CPUFeatures, Capacity: resources(n.Capacity), ImageDigests: images, Level: int32(level),
+		Address: n.Address, Engines: engines, CpuFeatures: n.CPUFeatures, Capacity: resources(n.Capacity), ImageDigests: images, Level: int32(level), //nolint:gosec // a small number
 		CheckpointIds: n.Checkpoints(), ReplicaIds: n.Replicas(), NetworkPrefixes: n.NetworkConfig().GetPrefixes(), MissingEngines: n.MissingEngines,
 		Projects: n.ContainerProjects, Machine: resources(types.Resources{MilliCPU: 1000 * n.CPUs}),
 	})

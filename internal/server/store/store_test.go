@@ -337,7 +337,7 @@ func TestNodes(t *testing.T) {
 		if n, err := s.UpdateNode(ctx, "aaaaaa", cordon); err != nil || n.State != types.NodeCordoned {
 			t.Errorf("UpdateNode = %+v, %v", n, err)
 		}
-		want := []types.Node{{ID: "aaaaaa", State: types.NodeCordoned}, {ID: "bbbbbb"}}
+		want := []types.Node{{ID: "aaaaaa", State: types.NodeCordoned, Level: types.OldestLevel}, {ID: "bbbbbb", Level: types.OldestLevel}}
 		if got, err := s.Nodes(ctx); err != nil || !cmp.Equal(got, want) {
 			t.Errorf("Nodes: %v, %s", err, cmp.Diff(want, got))
 		}

@@ -85,7 +85,7 @@ func TestSubPathsFromMetadata(t *testing.T) {
 	want := []types.VolumeMount{
 		{Volume: v.ID, Name: "data", SubPath: "in", Path: "/in", ReadOnly: true, Shared: true}, {Volume: v.ID, Name: "data", SubPath: "out", Path: "/out", Shared: true},
 	}
-	for range 2 {
+	for range 4 {
 		box := servertest.MustCreate(t, c, req)
 		if diff := cmp.Diff(want, box.Volumes); diff != "" {
 			t.Errorf("on node %s: %s", box.NodeID, diff)
