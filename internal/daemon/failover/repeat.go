@@ -4,7 +4,8 @@ import (
 	"context"
 	"net/http"
 	"regexp"
-	"uuid"
+
+	"github.com/google/uuid"
 
 	"github.com/cloister-dev/cloister/internal/server/api/httpio"
 )
@@ -38,7 +39,7 @@ func (e *Elector) dispatchCreate(w http.ResponseWriter, r *http.Request, from or
 			defer e.mu.Unlock()
 			return ended && repeats < maxRepeats && !e.retiring // the client of a stopping server must retry at another one
 		}
-		from.delivery.Attempt = uuid.NewV4().String()
+		from.delivery.Attempt = uuid.NewString()
 		if httpio.Attempt(w, r, again, func(w http.ResponseWriter, r *http.Request) { e.dispatch(w, r, from) }) {
 			return
 		}

@@ -5,7 +5,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
-	"uuid"
+
+	"github.com/google/uuid"
 
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/server/sandboxes"
@@ -16,9 +17,9 @@ import (
 // attempts returns the contexts of a request and of its repetition after a failover.
 func attempts(t *testing.T) (first, second context.Context) {
 	t.Helper()
-	id := uuid.NewV4().String()
+	id := uuid.NewString()
 	return types.WithDelivery(t.Context(), types.Delivery{Attempt: id}),
-		types.WithDelivery(t.Context(), types.Delivery{Attempt: uuid.NewV4().String(), Abandoned: []string{id}})
+		types.WithDelivery(t.Context(), types.Delivery{Attempt: uuid.NewString(), Abandoned: []string{id}})
 }
 
 func wantRunning(t *testing.T, c *servertest.Cluster, want int) {
