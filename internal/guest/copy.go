@@ -25,8 +25,8 @@ type copyRequest struct {
 	// dest is absolute. dir means that it is a directory even if it does not exist yet.
 	dest string
 	dir  bool
-	// mayBeEmpty accepts an archive without a selected entry.
-	mayBeEmpty bool
+	// likeTar accepts an archive without a selected entry, and sets the times of existing directories too.
+	likeTar bool
 	// uid and gid own the copied files and any directories created for them.
 	uid, gid int
 	// keepOwners replaces them with those of each entry.
@@ -193,7 +193,7 @@ func (c *copyRequest) extract(body io.Reader) (err error) {
 	for range maxCopyEntries {
 		h, err := archive.Next()
 		if errors.Is(err, io.EOF) {
-			if x.root == nil && !c.mayBeEmpty {
+			if x.root == nil && !c.likeTar {
 				return httpErrorf(http.StatusBadRequest, "the archive has no '%s'", c.source.base)
 			}
 			return nil

@@ -167,6 +167,9 @@ func (x *extractor) writeDir(rel string, h *tar.Header) error {
 			if statErr == nil && !info.IsDir() {
 				return &fs.PathError{Op: "mkdir", Path: rel, Err: syscall.ENOTDIR}
 			}
+			if x.likeTar {
+				x.created = append(x.created, &tar.Header{Name: rel, ModTime: h.ModTime})
+			}
 			return statErr
 		}
 		if err != nil {

@@ -46,7 +46,7 @@ func (s *Server) getTree(w http.ResponseWriter, r *http.Request) {
 func (s *Server) postTree(w http.ResponseWriter, r *http.Request) {
 	dir, a, err := s.treeRequest(r)
 	if err == nil {
-		err = (&copyRequest{dest: dir, dir: true, mayBeEmpty: true, uid: int(a.uid), gid: int(a.gid), mode: -1}).extract(r.Body)
+		err = (&copyRequest{dest: dir, dir: true, likeTar: true, uid: int(a.uid), gid: int(a.gid), mode: -1}).extract(r.Body)
 	}
 	if err != nil {
 		rejectUpload(w, r, err)

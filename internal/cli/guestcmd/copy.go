@@ -58,12 +58,12 @@ func (c *Copier) remoteMode(mode fs.FileMode) fs.FileMode {
 	return 0o666
 }
 
-// localMode returns the permissions that a download gets. The setuid, setgid and sticky bits are never among them.
+// localMode returns the permissions that a download gets. The setuid and setgid bits are never among them.
 func (c *Copier) localMode(mode fs.FileMode) fs.FileMode {
 	if c.Shared && mode&0o002 != 0 {
 		mode &^= 0o022
 	}
-	return mode.Perm()
+	return mode & (fs.ModePerm | fs.ModeSticky)
 }
 
 // complete returns err, or else an error if a file was skipped.
@@ -84,8 +84,9 @@ func (p *GuestType) Copy() *cobra.Command {
 			"Write one side as " + p.Ref + ":PATH. A relative PATH starts at the user's home directory. Use - for\n" +
 			"standard input or output when copying a single file.\n\n" +
 			"As with cp -r, a source is copied into a target that is a directory, and a source with a trailing /.\n" +
-			"copies only its contents. Links, permissions and modification times are preserved. If a directory\n" +
-			"has devices, FIFOs or sockets, the command copies the rest and fails.",
+			"copies only its contents. Links, permissions and modification times are preserved, but a source that\n" +
+			"is itself a link is followed, and downloads get no setuid or setgid bit. If a directory has devices,\n" +
+			"FIFOs or sockets, the command copies the rest and fails.",
 		Example:           strings.NewReplacer("GROUP", p.Group, "REF", p.ExampleRef).Replace("  cloister GROUP cp ./data REF:/home/user/data\n  cloister GROUP cp REF:out.csv .\n  cloister GROUP cp REF:out.csv - | head"),
 		Args:              command.Exactly(2, "a source and a target"),
 		ValidArgsFunction: p.completeCopy,
@@ -144,11 +145,12 @@ func (c *Copier) CopyIn(ctx context.Context, local, remote string) error {
 }
 
 func (c *Copier) copyFileIn(ctx context.Context, local, remote string) error {
-	f, err := os.Open(local) //nolint:gosec // the path comes from the user
+	f, err := openSource(ctx, local)
 	if err != nil {
 		return err
 	}
-	defer func() { _ = f.Close() }() // read-only
+	defer func() { _ = f.Close() }()                         // read-only
+	defer context.AfterFunc(ctx, func() { _ = f.Close() })() // ends a read from a FIFO
 	info, err := f.Stat()
 	if err != nil {
 		return err

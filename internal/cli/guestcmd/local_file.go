@@ -2,6 +2,7 @@ package guestcmd
 
 import (
 	"archive/tar"
+	"context"
 	"crypto/rand"
 	"errors"
 	"io"
@@ -17,6 +18,23 @@ import (
 type attributes struct {
 	mode     fs.FileMode
 	modified time.Time
+}
+
+// openSource opens a file for reading. A FIFO blocks until it has a writer, or ctx is done.
+func openSource(ctx context.Context, path string) (*os.File, error) {
+	var f *os.File
+	opened := make(chan error, 1)
+	go func() {
+		var err error
+		f, err = os.Open(path) //nolint:gosec // the path comes from the user
+		opened <- err
+	}()
+	select {
+	case err := <-opened:
+		return f, err
+	case <-ctx.Done():
+		return nil, ctx.Err()
+	}
 }
 
 // writeLocal writes the file at a path that the user has named. It follows links, and writes directly to a device or a pipe.

@@ -10,6 +10,7 @@ import (
 	"io/fs"
 	"os"
 	"path"
+	"path/filepath"
 	"slices"
 	"strings"
 	"time"
@@ -132,7 +133,13 @@ func (c *Copier) unpackOne(d *download, h *tar.Header, from io.Reader) error {
 			return err
 		})
 	case tar.TypeSymlink:
-		return replaceWith(d.root, name, func(partial string) error { return d.root.Symlink(h.Linkname, partial) })
+		return replaceWith(d.root, name, func(partial string) error {
+			if err := d.root.Symlink(h.Linkname, partial); err != nil {
+				return err
+			}
+			tartree.SetLinkTime(filepath.Join(d.root.Name(), partial), h.ModTime)
+			return nil
+		})
 	case tar.TypeLink:
 		return replaceWith(d.root, name, func(partial string) error { return d.root.Link(relative(h.Linkname), partial) })
 	}

@@ -53,7 +53,8 @@ func sampleTree(t *testing.T) string {
 	at := func(name string) string { return filepath.Join(dir, name) }
 	must(t, os.MkdirAll(at("private/empty"), 0o700), os.WriteFile(at("private/key"), []byte("k"), 0o600), os.WriteFile(at("caf\xe9\n"), nil, 0o600),
 		os.WriteFile(at("tool"), bytes.Repeat([]byte("x"), 1<<20), 0o600), os.Chmod(at("tool"), 0o775), os.Link(at("tool"), at("twin")),
-		os.Symlink("tool", at("link")), os.Symlink("/missing", at("dangling")), os.Symlink("private", at("to-dir")))
+		os.Symlink("tool", at("link")), os.Symlink("/missing", at("dangling")), os.Symlink("private", at("to-dir")),
+		os.Chmod(at("private/empty"), fs.ModeSticky|0o777))
 	for i, name := range []string{"private/empty", "private/key", "tool", "private", "."} {
 		must(t, os.Chtimes(at(name), time.Time{}, time.Unix(1_700_000_000+int64(i), 5)))
 	}
@@ -68,8 +69,8 @@ func describe(t *testing.T, dir string) (lines []string) {
 		}
 		st, _ := info.Sys().(*syscall.Stat_t)
 		about, err := os.Readlink(at)
-		if err != nil {
-			about = fmt.Sprint(info.Mode(), info.ModTime().UnixNano())
+		if about += fmt.Sprint(info.Mode(), info.ModTime().UnixNano()); err == nil {
+			about = "-> " + about
 		}
 		if info.Mode().IsRegular() {
 			about += fmt.Sprint(" ", info.Size(), st.Nlink)
@@ -87,7 +88,7 @@ func TestCopyRetainsWhatTarDoes(t *testing.T) {
 		must(t, c.CopyIn(t.Context(), source+contents, remote), c.CopyOut(t.Context(), remote+contents, back))
 		for _, dir := range []string{remote, back} {
 			top := len(contents) / 2 // an existing target does not get the source's time
-			if diff := cmp.Diff(describe(t, source)[top:], describe(t, dir)[top:], ignoringReplacedDirs(contents)); diff != "" {
+			if diff := cmp.Diff(describe(t, source)[top:], describe(t, dir)[top:]); diff != "" {
 				t.Errorf("%s, source%s: %s", dir, contents, diff)
 			}
 		}
@@ -100,13 +101,6 @@ func TestCopyRetainsWhatTarDoes(t *testing.T) {
 	must(t, c.CopyIn(t.Context(), source+"/private/empty/.", remote))
 }
 
-// ignoringReplacedDirs ignores the directories of a second copy, which retain their own times in a guest.
-func ignoringReplacedDirs(contents string) cmp.Option {
-	return cmp.Comparer(func(a, b string) bool {
-		return a == b || contents != "" && strings.Contains(a, " drwx") && strings.Contains(b, " drwx")
-	})
-}
-
 func TestCopyFailsIfItSkips(t *testing.T) {
 	g, source := realAgent(t), sampleTree(t)
 	must(t, syscall.Mkfifo(filepath.Join(source, "fifo"), 0o600))
@@ -117,6 +111,23 @@ func TestCopyFailsIfItSkips(t *testing.T) {
 			t.Errorf("%s: %v; the other files: %v", name, err, rest)
 		}
 	}
+}
+
+func TestCopyFromFIFOCanBeInterrupted(t *testing.T) {
+	fifo := filepath.Join(t.TempDir(), "fifo")
+	must(t, syscall.Mkfifo(fifo, 0o600))
+	interrupt := func() {
+		ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
+		defer cancel()
+		if err := (&Copier{Guest: realAgent(t)}).CopyIn(ctx, fifo, fifo+".copy"); err == nil {
+			t.Error("the copy succeeded")
+		}
+	}
+	interrupt()
+	silent, err := os.OpenFile(fifo, os.O_RDWR, 0) //nolint:gosec // a temporary file
+	must(t, err)
+	interrupt()
+	must(t, silent.Close())
 }
 
 func TestInterruptedTreeLeavesOldFile(t *testing.T) {

@@ -144,8 +144,9 @@ type treeReceiver struct {
 	retainer *retainer
 	// foreign is as in request.
 	foreign bool
-	// created are the new directories of a user's upload. Their files change their times.
-	created []*tar.Header
+	// setsTimes means that a user's upload has asked for the stream's times. dirs are its directories, whose times their files change.
+	setsTimes bool
+	dirs      []*tar.Header
 }
 
 // receiveTree extracts a tar stream into a directory. If the stream is interrupted, the files received so far remain.
@@ -168,7 +169,7 @@ func (q *request) receiveTree() error {
 	if info, err := top.Stat("."); err != nil {
 		return err
 	} else if !exact {
-		t.newOwner = &owner{}
+		t.newOwner, t.setsTimes = &owner{}, q.query.Has("times")
 		t.newOwner.uid, t.newOwner.gid = uploadOwner(info)
 	}
 	if err := t.takeAll(tar.NewReader(q.r.Body)); err != nil {
@@ -198,7 +199,7 @@ func (t *treeReceiver) takeAll(from *tar.Reader) error {
 	if err := t.Finish(); err != nil {
 		return err
 	}
-	for _, h := range t.created {
+	for _, h := range t.dirs {
 		if err := t.SetTime(h.Name, t.metadata(h)); err != nil {
 			return err
 		}
@@ -240,6 +241,9 @@ func (t *treeReceiver) take(h *tar.Header, from io.Reader) error {
 	case tar.TypeLink:
 		return errors.Join(t.removeExisting(h.Name), t.Root.Link(strings.TrimPrefix(path.Clean("/"+h.Linkname), "/"), h.Name))
 	case tar.TypeReg:
+		if info, err := t.Root.Lstat(h.Name); err == nil && info.IsDir() {
+			return errdefs.Conflictf("a file cannot replace a directory; the copy is incomplete")
+		}
 		return t.file(h, from)
 	case typeRetained:
 		return t.takeRetained(h, from)
@@ -258,7 +262,8 @@ func (t *treeReceiver) restrict(h *tar.Header) (err error) {
 }
 
 func (t *treeReceiver) dir(h *tar.Header) error {
-	if t.newOwner != nil { // an existing directory stays as it is
+	if t.newOwner != nil { // an existing directory retains its owner and mode
+		t.dirs = append(t.dirs, h)
 		if _, err := t.Root.Lstat(h.Name); err == nil {
 			return nil
 		}
@@ -269,7 +274,6 @@ func (t *treeReceiver) dir(h *tar.Header) error {
 	if t.newOwner == nil {
 		return nil
 	}
-	t.created = append(t.created, h)
 	return t.Finish() // its files inherit from it, and the stream may be interrupted
 }
 
@@ -287,7 +291,7 @@ func (t *treeReceiver) removeExisting(name string) error {
 func (t *treeReceiver) metadata(h *tar.Header) filetree.Metadata {
 	m := filetree.MetadataOf(h, func(record string) (string, bool) { return strings.CutPrefix(record, xattr) })
 	if t.newOwner != nil {
-		if h.ModTime.Unix() == 0 { // the stream has no times
+		if !t.setsTimes {
 			m.ModTime = time.Time{}
 		}
 		return filetree.Metadata{UID: t.newOwner.uid, GID: t.newOwner.gid, Mode: m.Mode, ModTime: m.ModTime}

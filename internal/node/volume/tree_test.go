@@ -9,8 +9,10 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"strings"
 	"syscall"
 	"testing"
+	"time"
 
 	"github.com/google/go-cmp/cmp"
 )
@@ -55,6 +57,31 @@ func TestTreeToAnotherNode(t *testing.T) {
 	}
 	if diff := cmp.Diff(describeTree(t, files), describeTree(t, there)); diff != "" {
 		t.Errorf("(-sent +received):\n%s", diff)
+	}
+}
+
+func TestUploadedTreeRetainsTimes(t *testing.T) {
+	k := newTestManager(t)
+	id, files := k.createTestVolume(t)
+	put := func(entries ...*tar.Header) *httptest.ResponseRecorder {
+		var b bytes.Buffer
+		w := tar.NewWriter(&b)
+		for _, h := range entries {
+			_ = w.WriteHeader(h)
+		}
+		_ = w.Close()
+		return k.serveFileRequest(t, "PUT", string(id)+"/tree?times=true", &b)
+	}
+	for _, at := range []time.Time{time.Unix(1_700_000_000, 0), time.Unix(0, 0)} { // the second upload replaces the first
+		put(&tar.Header{Name: "d/", Typeflag: tar.TypeDir, Mode: 0o700, ModTime: at}, &tar.Header{Name: "d/f", Mode: 0o600, ModTime: at})
+		for _, name := range []string{"d", "d/f"} {
+			if info, err := os.Stat(filepath.Join(files, name)); err != nil || !info.ModTime().Equal(at) {
+				t.Errorf("%s: %v, %v; want the time %s", name, info, err, at)
+			}
+		}
+	}
+	if got := put(&tar.Header{Name: "d"}).Body.String(); !strings.Contains(got, `"d": a file cannot replace a directory`) {
+		t.Errorf("a file in place of a directory: %s", got)
 	}
 }
 

@@ -148,7 +148,7 @@ func (v *Volume) Download(ctx context.Context, remote string, open func() (io.Wr
 
 // PutTree creates a directory and its parents, and extracts a tar stream into it.
 func (v *Volume) PutTree(ctx context.Context, remote string, tar io.Reader) error {
-	resp, err := v.do(ctx, &volumeRequest{op: "PUT tree", path: remote, body: io.NopCloser(tar), length: -1})
+	resp, err := v.do(ctx, &volumeRequest{op: "PUT tree", path: remote, query: url.Values{"times": {"true"}}, body: io.NopCloser(tar), length: -1})
 	if err != nil {
 		return err
 	}
