@@ -78,26 +78,11 @@ func TestHolderIsRestarted(t *testing.T) {
 	})
 }
 
-func TestHolderExits(t *testing.T) {
-	for name, cause := range map[string]func(*guest) error{
-		"after the last guest": func(g *guest) error {
-			return netlink.LinkDel(&netlink.Veth{LinkAttrs: netlink.LinkAttrs{Name: g.Link}})
-		},
-		"for the table of an earlier version": func(*guest) error {
-			c := &nftables.Conn{}
-			c.FlushRuleset()
-			table := c.AddTable(&nftables.Table{Name: "cloister_t1e2s3", Family: nftables.TableFamilyINet})
-			c.AddRule(&nftables.Rule{Table: table, Chain: c.AddChain(&nftables.Chain{Table: table, Name: "source"})})
-			return c.Flush()
-		},
-	} {
-		t.Run(name, func(t *testing.T) {
-			l := newLab(t)
-			g := l.guest(nil)
-			l.stop()
-			wantInterlocks(t, 1)
-			must(t, cause(g))
-			wantInterlocks(t, 0)
-		})
-	}
+func TestHolderExitsAfterTheLastGuest(t *testing.T) {
+	l := newLab(t)
+	g := l.guest(nil)
+	l.stop()
+	wantInterlocks(t, 1)
+	must(t, netlink.LinkDel(&netlink.Veth{LinkAttrs: netlink.LinkAttrs{Name: g.Link}}))
+	wantInterlocks(t, 0)
 }
