@@ -277,6 +277,7 @@ func TestNewProjectInheritsNoUsage(t *testing.T) {
 			}
 			return n
 		}
+		synctest.Wait() // usage counts once the server runs
 		for round := range int64(3) {
 			check(c.Projects.Create(t.Context(), "course", "", ""))
 			if own, all := made(course), made(t.Context()); own != 0 || all != round {
