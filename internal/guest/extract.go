@@ -163,14 +163,7 @@ func (x *extractor) writeDir(rel string, h *tar.Header) error {
 	if !x.implied[rel] {
 		err := x.root.Mkdir(rel, 0o755)
 		if errors.Is(err, fs.ErrExist) {
-			info, statErr := x.root.Stat(rel)
-			if statErr == nil && !info.IsDir() {
-				return &fs.PathError{Op: "mkdir", Path: rel, Err: syscall.ENOTDIR}
-			}
-			if x.likeTar {
-				x.created = append(x.created, &tar.Header{Name: rel, ModTime: h.ModTime})
-			}
-			return statErr
+			return x.reuseDir(rel, h)
 		}
 		if err != nil {
 			return err
@@ -182,6 +175,18 @@ func (x *extractor) writeDir(rel string, h *tar.Header) error {
 		return err
 	}
 	return x.root.Chmod(rel, x.perm(h))
+}
+
+// reuseDir accepts an existing directory in place of an entry.
+func (x *extractor) reuseDir(rel string, h *tar.Header) error {
+	info, err := x.root.Stat(rel)
+	if err == nil && !info.IsDir() {
+		return &fs.PathError{Op: "mkdir", Path: rel, Err: syscall.ENOTDIR}
+	}
+	if x.likeTar {
+		x.created = append(x.created, &tar.Header{Name: rel, ModTime: h.ModTime})
+	}
+	return err
 }
 
 // writeFile replaces an existing file with a new one once that is complete, so that hard links and open descriptors are not affected.
