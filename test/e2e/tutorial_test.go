@@ -43,7 +43,7 @@ func TestWorkspaceTutorial(t *testing.T) {
 	image := hub.Push("debian:13", registry.Image(t, v1.Config{}, harness.TinyTree(t, "sed")))
 	d := harness.Start(t, "--host-paths", projects, "--outbound-hosts", hub.Addr)
 	lab := step{script: fmt.Sprintf("export PROJECTS=%q IMAGE=%q\nssh() { command ssh -F ~/.ssh/config \"$@\"; }\n", projects, image)} // ssh ignores HOME
-	runSteps(t, d, append([]step{lab}, readSteps(t, page)...), 8*time.Minute, []string{"PROJECTS=", "IMAGE=", `echo "host-paths`, "sudo cloister down "})
+	runSteps(t, d, append([]step{lab}, readSteps(t, page)...), 8*time.Minute, []string{"PROJECTS=", "IMAGE=", `echo "host-paths`, "sudo cloister reload"})
 }
 
 // TestVMTutorial runs the shell blocks of the VM tutorial. It builds a Debian image and boots it three times.
