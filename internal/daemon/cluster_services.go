@@ -20,6 +20,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/rpc/gen/node/v1/nodev1connect"
 	"github.com/cloister-dev/cloister/internal/rpc/gen/proxy/v1/proxyv1connect"
 	"github.com/cloister-dev/cloister/internal/rpc/link"
+	"github.com/cloister-dev/cloister/internal/rpc/wire"
 	"github.com/cloister-dev/cloister/internal/server/cluster"
 	"github.com/cloister-dev/cloister/internal/server/store"
 )
@@ -29,18 +30,18 @@ func (s *serverRole) buildHub(ctx context.Context) error {
 	d, c, ctl := s.host, s.cluster, s.Server
 	calls, joins := http.NewServeMux(), http.NewServeMux()
 	serve := func(path string, h http.Handler, roles ...types.Role) { calls.Handle(path, fromMember(h, roles...)) }
-	path, h := nodev1connect.NewNodeServiceHandler(ctl.Nodes)
+	path, h := nodev1connect.NewNodeServiceHandler(ctl.Nodes, wire.WithCodes())
 	serve(path, h, types.RoleNode)
-	path, h = proxyv1connect.NewRouteServiceHandler(ctl.Routing.RouteService(link.MemberFrom, ctl.Sandboxes.Wake))
+	path, h = proxyv1connect.NewRouteServiceHandler(ctl.Routing.RouteService(link.MemberFrom, ctl.Sandboxes.Wake), wire.WithCodes())
 	serve(path, h, types.RoleProxy)
-	path, h = clusterv1connect.NewMemberServiceHandler(ctl.Membership)
+	path, h = clusterv1connect.NewMemberServiceHandler(ctl.Membership, wire.WithCodes())
 	serve(path, h, types.RoleNode, types.RoleProxy)
 	if d.cfg.ACME {
 		serve("GET "+acme.Path, acme.FromStore(s.store.Documents(acme.DocumentKind)), types.RoleProxy)
 	}
-	path, h = clusterv1connect.NewJoinServiceHandler(ctl.Membership)
+	path, h = clusterv1connect.NewJoinServiceHandler(ctl.Membership, wire.WithCodes())
 	joins.Handle(path, discovery.WithTLSState(h))
-	joins.Handle(clusterv1connect.NewServerServiceHandler(ctl.Servers))
+	joins.Handle(clusterv1connect.NewServerServiceHandler(ctl.Servers, wire.WithCodes()))
 	if err := s.admitLaunched(ctx); err != nil {
 		return err
 	}

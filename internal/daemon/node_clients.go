@@ -23,7 +23,7 @@ type nodeClients struct {
 // Agent returns a node's agent client, or false if the node is not connected.
 func (f *nodeClients) Agent(id types.NodeID) (agentv1connect.AgentServiceClient, bool) {
 	if f.local != nil && id == f.local.agent.NodeID() {
-		return f.local.agent, true
+		return f.local.Agent(id)
 	}
 	if l := f.links.Load(); l != nil {
 		return l.Agent(id)

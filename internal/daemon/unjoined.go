@@ -13,6 +13,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/daemon/datadir"
 	"github.com/cloister-dev/cloister/internal/daemon/standalone"
 	"github.com/cloister-dev/cloister/internal/node/agent"
+	"github.com/cloister-dev/cloister/internal/rpc/wire"
 	"github.com/cloister-dev/cloister/internal/server/api/httpio"
 	"github.com/cloister-dev/cloister/internal/server/cluster"
 )
@@ -70,7 +71,7 @@ func (d *daemon) unjoinedHandler(ctx context.Context) http.Handler {
 func (d *daemon) connectUnjoined(ctx context.Context, node *nodeRole, deps *agent.Deps) error {
 	self := cluster.Membership{Member: types.Member{Role: types.RoleNode, ID: string(node.journal.NodeID())}, Name: d.cfg.NodeName}
 	err := d.buildLocalAPI(ctx, node, standalone.Config{Unjoined: true, Member: func() cluster.Membership { return self }, Fallback: http.NotFound})
-	node.uplink = newUplink(node.localAPI)
+	node.uplink = newUplink(wire.LocalNode(node.localAPI))
 	deps.Server = node.uplink
 	return err
 }

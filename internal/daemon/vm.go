@@ -28,6 +28,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/rpc/gen/agent/v1/agentv1connect"
 	"github.com/cloister-dev/cloister/internal/rpc/gen/vm/v1/vmv1connect"
 	"github.com/cloister-dev/cloister/internal/rpc/link"
+	"github.com/cloister-dev/cloister/internal/rpc/wire"
 	"github.com/cloister-dev/cloister/internal/server/vms"
 	"github.com/cloister-dev/cloister/internal/server/vms/sshgateway"
 )
@@ -89,8 +90,8 @@ func (n *nodeRole) buildHandlers() {
 	svc := service.New(n.vms, n.agent.Load, n.agent)
 	n.vmService = svc
 	commands, artifacts := http.NewServeMux(), http.NewServeMux()
-	commands.Handle(agentv1connect.NewAgentServiceHandler(n.agent))
-	commands.Handle(vmv1connect.NewMachineServiceHandler(svc))
+	commands.Handle(agentv1connect.NewAgentServiceHandler(n.agent, wire.WithCodes()))
+	commands.Handle(vmv1connect.NewMachineServiceHandler(svc, wire.WithCodes()))
 	artifacts.Handle("/", n.agent.Artifacts())
 	artifacts.Handle("/vms/", svc.Files(func(ctx context.Context) bool {
 		m, ok := link.MemberFrom(ctx)
@@ -103,7 +104,7 @@ func (n *nodeRole) buildHandlers() {
 // vmService returns a node's VM service client, or false if the node is not connected.
 func (f *nodeClients) vmService(id types.NodeID) (vmv1connect.MachineServiceClient, bool) {
 	if f.local != nil && id == f.local.agent.NodeID() {
-		return f.local.vmService, true
+		return wire.LocalMachine(f.local.vmService), true
 	}
 	l := f.links.Load()
 	if l == nil || !l.hub.Connected(types.Member{Role: types.RoleNode, ID: string(id)}) {

@@ -13,6 +13,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/proxy/routetable"
 	"github.com/cloister-dev/cloister/internal/rpc/gen/proxy/v1/proxyv1connect"
+	"github.com/cloister-dev/cloister/internal/rpc/wire"
 	"github.com/cloister-dev/cloister/internal/server"
 	"github.com/cloister-dev/cloister/internal/server/sandboxes"
 	"github.com/cloister-dev/cloister/internal/server/servertest"
@@ -56,7 +57,7 @@ func joinProxies(tb testing.TB, c *server.Server, proxies, boxes int) (bytes int
 	tb.Helper()
 	_, h := proxyv1connect.NewRouteServiceHandler(c.Routing.RouteService(func(context.Context) (types.Member, bool) {
 		return types.Member{Role: types.RoleProxy, ID: "pppppp"}, true
-	}, c.Sandboxes.Wake))
+	}, c.Sandboxes.Wake), wire.WithCodes())
 	var written atomic.Int64
 	srv := httptest.NewUnstartedServer(h)
 	srv.Listener = counted{srv.Listener, &written}
@@ -143,7 +144,7 @@ func TestProxiesJoin(t *testing.T) {
 // The server coalesces route changes, so a resume usually returns before the proxy has it.
 func TestSyncedProxySeesEveryResume(t *testing.T) {
 	c := servertest.NewCluster(t, nil)
-	_, h := proxyv1connect.NewRouteServiceHandler(c.Routing.RouteService(servertest.ProxyCaller, c.Sandboxes.Wake))
+	_, h := proxyv1connect.NewRouteServiceHandler(c.Routing.RouteService(servertest.ProxyCaller, c.Sandboxes.Wake), wire.WithCodes())
 	srv := httptest.NewServer(h)
 	defer srv.Close()
 	table, err := routetable.New(routetable.Config{Server: proxyv1connect.NewRouteServiceClient(srv.Client(), srv.URL)})

@@ -22,7 +22,7 @@ func (a *Agent) Arrive(ctx context.Context, req *agentv1.ArriveRequest) (*agentv
 	}
 	if err != nil {
 		a.log.WarnContext(ctx, "sandbox arrival failed", slog.String("op", "arrive"), slog.String("sandbox_id", req.GetId()), slog.Any("err", err))
-		return nil, wire.ToConnectError(err)
+		return nil, err
 	}
 	r := in.record()
 	return &agentv1.ArriveResponse{Sandbox: wire.SandboxToWire(&r.Sandbox), Load: a.Load()}, nil
@@ -63,7 +63,7 @@ func (a *Agent) Return(ctx context.Context, req *agentv1.ReturnRequest) (*agentv
 		err = a.mover.returnSandbox(ctx, in, req.GetGeneration())
 	}
 	if err != nil {
-		return nil, wire.ToConnectError(err)
+		return nil, err
 	}
 	r := in.record()
 	return &agentv1.ReturnResponse{Sandbox: wire.SandboxToWire(&r.Sandbox), Load: a.Load()}, nil

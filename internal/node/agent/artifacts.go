@@ -8,18 +8,17 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/image/store"
 	agentv1 "github.com/cloister-dev/cloister/internal/rpc/gen/agent/v1"
-	"github.com/cloister-dev/cloister/internal/rpc/wire"
 )
 
 // RemoveTemplate drops a template's reference to an image. The image is deleted once no other template, sandbox or checkpoint needs it.
 func (a *Agent) RemoveTemplate(ctx context.Context, req *agentv1.RemoveTemplateRequest) (*agentv1.RemoveTemplateResponse, error) {
 	template, digest := types.TemplateID(req.GetTemplateId()), req.GetImageDigest()
 	if !store.IsDigest(digest) {
-		return nil, wire.ToConnectError(errdefs.Invalidf("image digest %.80q: expected sha256: and 64 hex digits", digest))
+		return nil, errdefs.Invalidf("image digest %.80q: expected sha256: and 64 hex digits", digest)
 	}
 	removed, err := a.artifacts.ReleaseImage(ctx, template, digest)
 	if err != nil {
-		return nil, wire.ToConnectError(fmt.Errorf("remove template %.80q: %w", req.GetTemplateId(), err))
+		return nil, fmt.Errorf("remove template %.80q: %w", req.GetTemplateId(), err)
 	}
 	a.pools.markStale(func(k poolKey, of types.TemplateID) bool { return k.Digest == digest && (of == template || removed) })
 	if !removed {
@@ -34,7 +33,7 @@ func (a *Agent) RemoveTemplate(ctx context.Context, req *agentv1.RemoveTemplateR
 func (a *Agent) ListTemplateImages(ctx context.Context, _ *agentv1.ListTemplateImagesRequest) (*agentv1.ListTemplateImagesResponse, error) {
 	known, err := a.journal.Images(ctx)
 	if err != nil {
-		return nil, wire.ToConnectError(fmt.Errorf("list the images of templates: %w", err))
+		return nil, fmt.Errorf("list the images of templates: %w", err)
 	}
 	resp := &agentv1.ListTemplateImagesResponse{}
 	for _, im := range known {

@@ -89,7 +89,7 @@ func TestPush(t *testing.T) {
 		for _, bad := range []*agentv1.PushRequest{
 			{BuildId: "p", ImageDigest: "x", Destination: "x"}, {ImageDigest: digestOf("one"), Destination: "x"}, {BuildId: "p", ImageDigest: digestOf("one")},
 		} {
-			if _, err := n.Push(m.t.Context(), bad); connect.CodeOf(err) != connect.CodeInvalidArgument {
+			if _, err := n.Push(m.t.Context(), bad); codeOf(err) != connect.CodeInvalidArgument {
 				m.t.Errorf("%v: %v", bad, err)
 			}
 		}

@@ -282,10 +282,10 @@ func TestCancelBuild(t *testing.T) {
 			t.Errorf("cancelled: %v", b)
 		}
 		n.verify()
-		if err := cancel(id); connect.CodeOf(err) != connect.CodeFailedPrecondition {
+		if err := cancel(id); codeOf(err) != connect.CodeFailedPrecondition {
 			t.Errorf("second cancel: %v", err)
 		}
-		if err := cancel("none"); connect.CodeOf(err) != connect.CodeNotFound {
+		if err := cancel("none"); codeOf(err) != connect.CodeNotFound {
 			t.Errorf("unknown: %v", err)
 		}
 		// A killed node leaves nothing of a build behind either.
@@ -297,7 +297,7 @@ func TestCancelBuild(t *testing.T) {
 		n.down()
 		n = m.boot()
 		n.verify()
-		if _, err := n.GetBuild(t.Context(), &agentv1.GetBuildRequest{BuildId: "b-2"}); connect.CodeOf(err) != connect.CodeNotFound {
+		if _, err := n.GetBuild(t.Context(), &agentv1.GetBuildRequest{BuildId: "b-2"}); codeOf(err) != connect.CodeNotFound {
 			t.Errorf("get a build from before the restart: %v", err)
 		}
 		close(over)

@@ -85,7 +85,7 @@ func TestBuild(t *testing.T) {
 		}
 		n.down()
 		n = m.boot()
-		if _, err := n.GetBuild(t.Context(), &agentv1.GetBuildRequest{BuildId: id}); connect.CodeOf(err) != connect.CodeNotFound {
+		if _, err := n.GetBuild(t.Context(), &agentv1.GetBuildRequest{BuildId: id}); codeOf(err) != connect.CodeNotFound {
 			t.Errorf("get a build from before the restart: %v", err)
 		}
 		if ims, err := n.jour.Images(t.Context()); err != nil || len(ims) != 1 || len(ims[0].Templates) != 1 || ims[0].Removed {
@@ -134,7 +134,7 @@ func TestBuildFails(t *testing.T) {
 			"many":      {TemplateId: "a", Sources: make([]string, 99)},
 			"long":      {TemplateId: "a", Sources: []string{strings.Repeat("x", 5000)}},
 		} {
-			if _, err := n.Build(t.Context(), req); connect.CodeOf(err) != connect.CodeInvalidArgument {
+			if _, err := n.Build(t.Context(), req); codeOf(err) != connect.CodeInvalidArgument {
 				t.Errorf("%s: %v", name, err)
 			}
 		}

@@ -151,7 +151,7 @@ func (a *Agent) Snapshot(ctx context.Context, req *agentv1.SnapshotRequest) (*ag
 		err = checkpoint.CheckID(req.GetCheckpointId())
 	}
 	if err != nil {
-		return nil, wire.ToConnectError(err)
+		return nil, err
 	}
 	startedAt := time.Now()
 	m, err := a.saver.snapshot(ctx, in, req.GetCheckpointId(), wire.CheckpointKind(req.GetKind()))
@@ -159,7 +159,7 @@ func (a *Agent) Snapshot(ctx context.Context, req *agentv1.SnapshotRequest) (*ag
 	if err != nil {
 		a.log.WarnContext(ctx, "sandbox not saved", slog.String("op", "snapshot"), slog.String("sandbox_id", string(in.id)),
 			slog.Duration("after", time.Since(startedAt)), slog.Any("err", err))
-		return nil, wire.ToConnectError(err)
+		return nil, err
 	}
 	a.log.InfoContext(ctx, "sandbox saved", slog.String("op", "snapshot"), slog.String("sandbox_id", string(in.id)),
 		slog.String("checkpoint_id", m.ID), slog.Int64("bytes", m.Bytes), slog.Duration("after", time.Since(startedAt)))
@@ -241,18 +241,18 @@ func (in *instance) stateError(r *journal.Record) error {
 func (a *Agent) RemoveCheckpoint(ctx context.Context, req *agentv1.RemoveCheckpointRequest) (*agentv1.RemoveCheckpointResponse, error) {
 	id := req.GetCheckpointId()
 	if err := checkpoint.CheckID(id); err != nil {
-		return nil, wire.ToConnectError(err)
+		return nil, err
 	}
 	if req.GetBucket() {
 		if err := a.artifacts.Transfers.Unstore(ctx, id); err != nil {
-			return nil, wire.ToConnectError(fmt.Errorf("remove checkpoint %s from the bucket: %w", id, err))
+			return nil, fmt.Errorf("remove checkpoint %s from the bucket: %w", id, err)
 		}
 	}
 	if m, err := a.saves.Get(id); err != nil || m.Pause {
 		return &agentv1.RemoveCheckpointResponse{}, nil //nolint:nilerr // already deleted
 	}
 	if err := a.saves.Remove(id); err != nil {
-		return nil, wire.ToConnectError(fmt.Errorf("remove checkpoint %s: %w", id, err))
+		return nil, fmt.Errorf("remove checkpoint %s: %w", id, err)
 	}
 	a.pools.markStale(func(k poolKey, _ types.TemplateID) bool { return k.Checkpoint == id })
 	a.log.InfoContext(ctx, "checkpoint removed", slog.String("op", "remove_checkpoint"), slog.String("checkpoint_id", id))

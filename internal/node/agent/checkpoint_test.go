@@ -124,7 +124,7 @@ func TestForkRejectsInvalidRequests(t *testing.T) {
 			req := request()
 			req.CheckpointId = "snap-1"
 			c.change(req)
-			if _, err := n.Create(t.Context(), req); connect.CodeOf(err) != c.code {
+			if _, err := n.Create(t.Context(), req); codeOf(err) != c.code {
 				t.Errorf("%s: %v; want code %v", name, err, c.code)
 			}
 		}
@@ -160,7 +160,7 @@ func TestSnapshotOfPausedSandbox(t *testing.T) {
 		m.check(n.pauseIt(id, kindMemory))
 		_, err := n.save(id, "snap", kindMemory)
 		m.check(err)
-		if _, err := n.save(id, "snap2", kindFiles); connect.CodeOf(err) != connect.CodeUnimplemented {
+		if _, err := n.save(id, "snap2", kindFiles); codeOf(err) != connect.CodeUnimplemented {
 			t.Errorf("files-only snapshot of a memory checkpoint: %v", err)
 		}
 		if sum := n.saves.Bytes(); sum != n.saves.List()[0].Bytes {
@@ -228,7 +228,7 @@ func TestRemoveCheckpoint(t *testing.T) {
 		<-starting
 		remove("snap")
 		remove("snap")
-		if _, err := n.Create(t.Context(), func() *agentv1.CreateRequest { r := request(); from("snap")(r); return r }()); connect.CodeOf(err) != connect.CodeNotFound {
+		if _, err := n.Create(t.Context(), func() *agentv1.CreateRequest { r := request(); from("snap")(r); return r }()); codeOf(err) != connect.CodeNotFound {
 			t.Errorf("create from a deleted checkpoint: %v", err)
 		}
 		wg.Wait()

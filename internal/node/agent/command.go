@@ -21,7 +21,7 @@ func isNotFound(err error) bool { return errors.Is(err, errdefs.ErrNotFound) }
 func (a *Agent) Get(_ context.Context, req *agentv1.GetRequest) (*agentv1.GetResponse, error) {
 	in, err := a.visible(req.GetId())
 	if err != nil {
-		return nil, wire.ToConnectError(err)
+		return nil, err
 	}
 	r := in.record()
 	return &agentv1.GetResponse{Sandbox: wire.SandboxToWire(&r.Sandbox)}, nil
@@ -31,7 +31,7 @@ func (a *Agent) Get(_ context.Context, req *agentv1.GetRequest) (*agentv1.GetRes
 func (a *Agent) Kill(ctx context.Context, req *agentv1.KillRequest) (*agentv1.KillResponse, error) {
 	in, err := a.visible(req.GetId())
 	if err != nil {
-		return nil, wire.ToConnectError(err)
+		return nil, err
 	}
 	reason := req.GetReason()
 	if reason == "" {
@@ -41,11 +41,11 @@ func (a *Agent) Kill(ctx context.Context, req *agentv1.KillRequest) (*agentv1.Ki
 	if req.GetTimedOut() {
 		e.Type = "timed_out"
 		if err := errors.Join(a.checkExpired(ctx, in), a.checkIdle(ctx, in)); err != nil {
-			return nil, wire.ToConnectError(err)
+			return nil, err
 		}
 	}
 	if err := a.kill(ctx, in, e, req.GetGeneration()); err != nil {
-		return nil, wire.ToConnectError(err)
+		return nil, err
 	}
 	return &agentv1.KillResponse{Load: a.Load()}, nil
 }
@@ -97,16 +97,16 @@ func (a *Agent) SetTimeout(ctx context.Context, req *agentv1.SetTimeoutRequest) 
 	a.syncClock(ctx)
 	in, err := a.visible(req.GetId())
 	if err != nil {
-		return nil, wire.ToConnectError(err)
+		return nil, err
 	}
 	t := lifetime{forever: req.GetTimeout() == nil, extendOnly: req.GetExtendOnly(), generation: req.GetGeneration()}
 	if !t.forever {
 		if t.timeout, err = fromWireTimeout(req.GetTimeout()); err != nil {
-			return nil, wire.ToConnectError(err)
+			return nil, err
 		}
 	}
 	if err := a.setExpiry(ctx, in, &t); err != nil {
-		return nil, wire.ToConnectError(err)
+		return nil, err
 	}
 	r := in.record()
 	return &agentv1.SetTimeoutResponse{Sandbox: wire.SandboxToWire(&r.Sandbox)}, nil

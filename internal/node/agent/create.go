@@ -31,12 +31,12 @@ func (a *Agent) Create(ctx context.Context, req *agentv1.CreateRequest) (*agentv
 	}
 	if err != nil {
 		a.metrics.created("", err, startedAt)
-		return nil, wire.ToConnectError(err)
+		return nil, err
 	}
 	if a.guests.secret.Load() == nil {
 		err := errdefs.Unavailablef("node %s is not registered with a server yet: try again in a moment", a.node)
 		a.metrics.created("", err, startedAt)
-		return nil, wire.ToConnectError(err)
+		return nil, err
 	}
 	timeout := a.cfg.CreateTimeout
 	if req.GetCheckpointId() != "" {
@@ -64,7 +64,7 @@ func (a *Agent) Create(ctx context.Context, req *agentv1.CreateRequest) (*agentv
 		a.relistIfRejected(ctx, o.pool)
 		a.log.WarnContext(ctx, "sandbox not created", slog.String("op", "create"), slog.String("template_id", string(o.template)),
 			slog.Duration("after", time.Since(startedAt)), slog.Any("err", err))
-		return nil, wire.ToConnectError(err)
+		return nil, err
 	}
 	a.images.MarkUsed(o.pool.Digest)
 	r := in.record()

@@ -61,7 +61,7 @@ func TestColdCreate(t *testing.T) {
 		if got := n.state(id); got != "deleted: killed" {
 			t.Errorf("state: %s", got)
 		}
-		if err := n.kill(id); !errors.Is(err, errdefs.ErrNotFound) || connect.CodeOf(err) != connect.CodeNotFound {
+		if err := n.kill(id); !errors.Is(err, errdefs.ErrNotFound) || codeOf(err) != connect.CodeNotFound {
 			t.Errorf("second kill: %v", err)
 		}
 		synctest.Wait()
@@ -111,7 +111,7 @@ func TestCreateRejectsInvalidRequests(t *testing.T) {
 		} {
 			req := request()
 			c.change(req)
-			if _, err := n.Create(t.Context(), req); connect.CodeOf(err) != c.code {
+			if _, err := n.Create(t.Context(), req); codeOf(err) != c.code {
 				t.Errorf("%s: %v, want code %v", name, err, c.code)
 			}
 		}
@@ -145,7 +145,7 @@ func TestAdmissionIsExact(t *testing.T) {
 				if err == nil {
 					codes[0]++
 				} else {
-					codes[connect.CodeOf(err)]++
+					codes[codeOf(err)]++
 				}
 			})
 		}
@@ -225,7 +225,7 @@ func TestCancelledCreate(t *testing.T) {
 			var wg sync.WaitGroup
 			for range 3 { // one starts, the others wait
 				wg.Go(func() {
-					if _, err := n.Create(ctx, request()); after < time.Second && connect.CodeOf(err) != connect.CodeDeadlineExceeded {
+					if _, err := n.Create(ctx, request()); after < time.Second && codeOf(err) != connect.CodeDeadlineExceeded {
 						t.Errorf("cancelled after %v: %v", after, err)
 					}
 				})
@@ -277,8 +277,8 @@ func TestCreateFailures(t *testing.T) {
 				c.prepare(m)
 				n := m.boot()
 				_, err := n.Create(t.Context(), request())
-				if err == nil || !strings.Contains(err.Error(), c.want) || connect.CodeOf(err) != c.code {
-					t.Errorf("create: code %v, %v; want code %v, %q", connect.CodeOf(err), err, c.code, c.want)
+				if err == nil || !strings.Contains(err.Error(), c.want) || codeOf(err) != c.code {
+					t.Errorf("create: code %v, %v; want code %v, %q", codeOf(err), err, c.code, c.want)
 				}
 				synctest.Wait()
 				n.verify()

@@ -9,7 +9,6 @@ import (
 	"github.com/cloister-dev/cloister/internal/node/journal"
 	"github.com/cloister-dev/cloister/internal/node/pressure"
 	agentv1 "github.com/cloister-dev/cloister/internal/rpc/gen/agent/v1"
-	"github.com/cloister-dev/cloister/internal/rpc/wire"
 )
 
 // A node with the container engine is dedicated to the projects that may use it, because an escape from a container reaches everything on
@@ -46,7 +45,7 @@ func (rg *registry) checkCheckpoint(m *checkpoint.Manifest) error {
 func (a *Agent) Build(ctx context.Context, req *agentv1.BuildRequest) (*agentv1.BuildResponse, error) {
 	e := types.Engine(req.GetEngine())
 	if err := a.checkSandbox(types.ParseProject(req.GetCache()), e); err != nil && (!req.GetShared() || e.SharesKernel()) {
-		return nil, wire.ToConnectError(err)
+		return nil, err
 	}
 	return a.Builder.Build(ctx, req)
 }
@@ -54,7 +53,7 @@ func (a *Agent) Build(ctx context.Context, req *agentv1.BuildRequest) (*agentv1.
 // Push pushes an image for a project that the node serves. The request has the project's registry login.
 func (a *Agent) Push(ctx context.Context, req *agentv1.PushRequest) (*agentv1.PushResponse, error) {
 	if err := a.CheckProject(types.ParseProject(req.GetProject())); err != nil {
-		return nil, wire.ToConnectError(err)
+		return nil, err
 	}
 	return a.Builder.Push(ctx, req)
 }
@@ -62,12 +61,12 @@ func (a *Agent) Push(ctx context.Context, req *agentv1.PushRequest) (*agentv1.Pu
 // PutFile stores a part of a build's upload, unless it may be another project's.
 func (a *Agent) PutFile(ctx context.Context, req *agentv1.PutFileRequest) (*agentv1.PutFileResponse, error) {
 	if err := a.CheckServer(); err != nil {
-		return nil, wire.ToConnectError(err)
+		return nil, err
 	}
 	claim := a.disk.Claim(pressure.Request{Operation: pressure.Write, Project: pressure.ParseProject(req.GetProject())})
 	defer claim.Release()
 	if err := claim.Use(int64(len(req.GetData()))); err != nil {
-		return nil, wire.ToConnectError(err)
+		return nil, err
 	}
 	return a.Builder.PutFile(ctx, req)
 }
@@ -80,7 +79,7 @@ func (a *Agent) PutVolume(ctx context.Context, req *agentv1.PutVolumeRequest) (*
 		err = a.CheckServer()
 	}
 	if err != nil {
-		return nil, wire.ToConnectError(err)
+		return nil, err
 	}
 	return a.Manager.PutVolume(ctx, req)
 }

@@ -14,7 +14,6 @@ import (
 	"github.com/cloister-dev/cloister/internal/node/artifacts"
 	"github.com/cloister-dev/cloister/internal/node/checkpoint"
 	agentv1 "github.com/cloister-dev/cloister/internal/rpc/gen/agent/v1"
-	"github.com/cloister-dev/cloister/internal/rpc/wire"
 )
 
 const (
@@ -33,15 +32,15 @@ func (a *Agent) Depart(ctx context.Context, req *agentv1.DepartRequest) (*agentv
 	a.syncClock(ctx)
 	in, err := a.mover.movable(req.GetId())
 	if err != nil {
-		return nil, wire.ToConnectError(err)
+		return nil, err
 	}
 	grace, err := fromWireWait(req.GetGrace(), 0, maxGrace)
 	if err != nil {
-		return nil, wire.ToConnectError(err)
+		return nil, err
 	}
 	deadline, err := fromWireWait(req.GetDeadline(), moveDeadline, 24*time.Hour)
 	if err != nil {
-		return nil, wire.ToConnectError(err)
+		return nil, err
 	}
 	w := departSpec{grace: grace, deadline: deadline}
 	for _, heir := range req.GetHeirs() {
@@ -49,11 +48,11 @@ func (a *Agent) Depart(ctx context.Context, req *agentv1.DepartRequest) (*agentv
 	}
 	if err := a.mover.depart(ctx, in, w); err != nil {
 		a.log.WarnContext(ctx, "sandbox departure failed", slog.String("op", "depart"), slog.String("sandbox_id", string(in.id)), slog.Any("err", err))
-		return nil, wire.ToConnectError(err)
+		return nil, err
 	}
 	p, err := a.moveManifestOf(in.record())
 	if err != nil {
-		return nil, wire.ToConnectError(err)
+		return nil, err
 	}
 	return &agentv1.DepartResponse{Parcel: p, Load: a.Load()}, nil
 }

@@ -20,7 +20,7 @@ func (a *Agent) SetEgress(ctx context.Context, req *agentv1.SetEgressRequest) (*
 		err = a.setEgress(ctx, in, wire.EgressFromWire(req.GetEgress()))
 	}
 	if err != nil {
-		return nil, wire.ToConnectError(err)
+		return nil, err
 	}
 	r := in.record()
 	return &agentv1.SetEgressResponse{Sandbox: wire.SandboxToWire(&r.Sandbox)}, nil
@@ -107,7 +107,7 @@ func (a *Agent) SetEgressCredentials(ctx context.Context, req *agentv1.SetEgress
 		err = a.egressFilter.SetCredentials(ctx, types.SandboxID(req.GetId()), &c)
 	}
 	if err != nil {
-		return nil, wire.ToConnectError(err)
+		return nil, err
 	}
 	return &agentv1.SetEgressCredentialsResponse{}, nil
 }
@@ -120,7 +120,7 @@ func (a *Agent) EgressLog(_ context.Context, req *agentv1.EgressLogRequest) (*ag
 		entries, err = a.egressFilter.Read(in.id, wire.TimeFromWire(req.GetAfter()), min(int(req.GetLimit()), types.MaxEgressEntries))
 	}
 	if err != nil {
-		return nil, wire.ToConnectError(err)
+		return nil, err
 	}
 	return &agentv1.EgressLogResponse{Entries: wire.EgressLogToWire(entries)}, nil
 }

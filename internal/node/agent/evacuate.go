@@ -16,7 +16,6 @@ import (
 	"github.com/cloister-dev/cloister/internal/node/shortage"
 	agentv1 "github.com/cloister-dev/cloister/internal/rpc/gen/agent/v1"
 	nodev1 "github.com/cloister-dev/cloister/internal/rpc/gen/node/v1"
-	"github.com/cloister-dev/cloister/internal/rpc/wire"
 )
 
 const (
@@ -108,7 +107,7 @@ func (a *Agent) Evacuate(ctx context.Context, req *agentv1.EvacuateRequest) (*ag
 		err = errdefs.Unavailablef("node %s is shutting down", a.cfg.Name)
 	}
 	if err != nil {
-		return nil, wire.ToConnectError(err)
+		return nil, err
 	}
 	if req.GetCancel() {
 		_, done := ev.begin(ctx, errdefs.Conflictf("the evacuation was canceled"))

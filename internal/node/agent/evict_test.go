@@ -221,7 +221,7 @@ func TestInvalidEviction(t *testing.T) {
 			{ImageDigest: digestOf("one")},
 			{ImageDigest: digestOf("one"), BucketCopy: wire.ImageCopy(digestOf("two"), nil, "build")},
 		} {
-			if _, err := n.EvictImage(m.t.Context(), req); connect.CodeOf(err) != connect.CodeInvalidArgument {
+			if _, err := n.EvictImage(m.t.Context(), req); codeOf(err) != connect.CodeInvalidArgument {
 				m.t.Errorf("%v: %v, want an invalid argument", req, err)
 			}
 		}

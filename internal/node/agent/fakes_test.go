@@ -12,6 +12,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"connectrpc.com/connect"
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
@@ -380,3 +381,6 @@ func (*fakeImages) FreePulled(context.Context)                  {}
 func (*fakeImages) Resolve(context.Context, image.Request, bool) (imageregistry.Resolved, error) {
 	return imageregistry.Resolved{}, errdefs.Unsupportedf("the fake has no registry")
 }
+
+// codeOf returns the code with which the server receives a handler's error.
+func codeOf(err error) connect.Code { return connect.CodeOf(wire.ToConnectError(err)) }

@@ -35,7 +35,7 @@ func peersOf(list []*agentv1.Peer) (peers []transfer.Peer) {
 // Fetch downloads an image or a checkpoint from a peer or the bucket.
 func (a *Agent) Fetch(ctx context.Context, req *agentv1.FetchRequest) (*agentv1.FetchResponse, error) {
 	if err := a.CheckServer(); err != nil {
-		return nil, wire.ToConnectError(err)
+		return nil, err
 	}
 	from := sourcesOf(req)
 	from.Project = req.GetProject()
@@ -56,7 +56,7 @@ func (a *Agent) Fetch(ctx context.Context, req *agentv1.FetchRequest) (*agentv1.
 		resp, err = a.fetchCheckpoint(ctx, req, from)
 	}
 	if err != nil {
-		return nil, wire.ToConnectError(err)
+		return nil, err
 	}
 	return resp, nil
 }
@@ -110,7 +110,7 @@ func (a *Agent) warmFor(req *agentv1.FetchRequest, k poolKey, from checkpoint.Ma
 func (a *Agent) Store(ctx context.Context, req *agentv1.StoreRequest) (*agentv1.StoreResponse, error) {
 	moved, err := a.artifacts.Transfers.Store(ctx, req.GetCheckpointId(), req.GetKeys())
 	if err != nil {
-		return nil, wire.ToConnectError(err)
+		return nil, err
 	}
 	return &agentv1.StoreResponse{MovedBytes: moved}, nil
 }

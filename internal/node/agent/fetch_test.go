@@ -153,7 +153,7 @@ func TestCreateFetches(t *testing.T) {
 		to.verify()
 		req := request()
 		req.CheckpointId, req.Peers, req.ImageDigest = "unknown", peers, digest
-		if _, err := to.Create(t.Context(), req); connect.CodeOf(err) != connect.CodeNotFound {
+		if _, err := to.Create(t.Context(), req); codeOf(err) != connect.CodeNotFound {
 			t.Errorf("from an artifact without a source: %v", err)
 		}
 	})
@@ -301,13 +301,13 @@ func TestFetchFailures(t *testing.T) {
 			"peer is gone":   {&agentv1.FetchRequest{CheckpointId: "snap-1", Peers: []*agentv1.Peer{gone}}, connect.CodeUnavailable},
 			"gone, or never": {&agentv1.FetchRequest{CheckpointId: "snap-2", Peers: append(peers, gone)}, connect.CodeUnavailable},
 		} {
-			if _, err := to.Fetch(t.Context(), c.req); connect.CodeOf(err) != c.code {
+			if _, err := to.Fetch(t.Context(), c.req); codeOf(err) != c.code {
 				t.Errorf("%s: %v, want code %v", name, err, c.code)
 			}
 		}
 		w.spoil = func(c net.Conn) net.Conn { return &silent{Conn: c, closed: make(chan struct{})} }
 		began := time.Now()
-		if _, err := to.fetch("snap-1", false, peers...); connect.CodeOf(err) != connect.CodeUnavailable || time.Since(began) > 5*30*time.Second {
+		if _, err := to.fetch("snap-1", false, peers...); codeOf(err) != connect.CodeUnavailable || time.Since(began) > 5*30*time.Second {
 			t.Errorf("from a silent peer, after %v: %v", time.Since(began), err)
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)

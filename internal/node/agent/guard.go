@@ -7,7 +7,6 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/node/journal"
 	agentv1 "github.com/cloister-dev/cloister/internal/rpc/gen/agent/v1"
-	"github.com/cloister-dev/cloister/internal/rpc/wire"
 )
 
 // Guard records whether a paused sandbox can be recovered on another node. If it can, this node cannot rule out that it already was, and
@@ -18,22 +17,22 @@ func (a *Agent) Guard(ctx context.Context, req *agentv1.GuardRequest) (*agentv1.
 		err = in.lock(ctx, opUpdate)
 	}
 	if err != nil {
-		return nil, wire.ToConnectError(err)
+		return nil, err
 	}
 	defer a.release(in)
 	r := in.record()
 	switch {
 	case r.Generation != req.GetGeneration():
-		return nil, wire.ToConnectError(otherGeneration(&r.Sandbox, req.GetGeneration()))
+		return nil, otherGeneration(&r.Sandbox, req.GetGeneration())
 	case r.State != types.StatePaused:
-		return nil, wire.ToConnectError(errdefs.Conflictf("sandbox %s is %s, not paused", in.id, r.State))
+		return nil, errdefs.Conflictf("sandbox %s is %s, not paused", in.id, r.State)
 	}
 	if in.guardedGeneration.Store(r.Generation); r.Guarded == req.GetGuarded() {
 		return &agentv1.GuardResponse{}, nil
 	}
 	r.Guarded = req.GetGuarded()
 	if err := a.putDurable(ctx, in, r); err != nil {
-		return nil, wire.ToConnectError(err)
+		return nil, err
 	}
 	return &agentv1.GuardResponse{}, nil
 }

@@ -65,7 +65,7 @@ func testImageCopy(t *testing.T, hidden bool) {
 	if resp.GetMovedBytes() > fewBytes {
 		t.Errorf("transferred %d bytes to a node that has the base", resp.GetMovedBytes())
 	}
-	if _, err := to.RemoveImageCopy(ctx, &agentv1.RemoveImageCopyRequest{Name: name[:64]}); connect.CodeOf(err) != connect.CodeInvalidArgument {
+	if _, err := to.RemoveImageCopy(ctx, &agentv1.RemoveImageCopyRequest{Name: name[:64]}); codeOf(err) != connect.CodeInvalidArgument {
 		t.Errorf("remove by a prefix: %v", err)
 	}
 	_, err = to.RemoveImageCopy(ctx, &agentv1.RemoveImageCopyRequest{Name: name})

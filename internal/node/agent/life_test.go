@@ -101,7 +101,7 @@ func TestSetTimeout(t *testing.T) {
 			t.Errorf("after a timeout of 0: %s", got)
 		}
 		_, err := n.SetTimeout(t.Context(), &agentv1.SetTimeoutRequest{Id: string(id), Timeout: sec(5)})
-		if connect.CodeOf(err) != connect.CodeNotFound {
+		if codeOf(err) != connect.CodeNotFound {
 			t.Errorf("timeout of a stopped sandbox: %v", err)
 		}
 		if got := m.server.types(id); got != "created started "+strings.Repeat("timeout_set ", 5)+"timed_out" {
@@ -355,7 +355,7 @@ func TestMetrics(t *testing.T) {
 		if err := n.kill(id); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := n.Metrics(t.Context(), &agentv1.MetricsRequest{Id: string(id)}); connect.CodeOf(err) != connect.CodeNotFound {
+		if _, err := n.Metrics(t.Context(), &agentv1.MetricsRequest{Id: string(id)}); codeOf(err) != connect.CodeNotFound {
 			t.Errorf("metrics of a stopped sandbox: %v", err)
 		}
 	})

@@ -68,11 +68,11 @@ func cleanLog(e *wire.LogEntry) {
 func (a *Agent) Logs(ctx context.Context, req *agentv1.LogsRequest) (*agentv1.LogsResponse, error) {
 	in, err := a.visible(req.GetId())
 	if err != nil {
-		return nil, wire.ToConnectError(err)
+		return nil, err
 	}
 	limit := int(req.GetLimit())
 	if limit < 0 || limit > maxLogs {
-		return nil, wire.ToConnectError(errdefs.Invalidf("limit of %d log entries: expected 1 to %d, or 0 for %d", limit, maxLogs, defaultLogs))
+		return nil, errdefs.Invalidf("limit of %d log entries: expected 1 to %d, or 0 for %d", limit, maxLogs, defaultLogs)
 	}
 	orDefault(&limit, defaultLogs)
 	start := wire.TimeFromWire(req.GetStart())

@@ -54,7 +54,7 @@ func TestLogs(t *testing.T) {
 		if got := get(&agentv1.LogsRequest{}); len(got) != 2 || got[1] != "error node sandbox stopped: out of memory: the limit is 256 MiB" {
 			t.Errorf("logs after the exit: %v", got)
 		}
-		if _, err := n.Logs(t.Context(), &agentv1.LogsRequest{Id: string(id), Limit: 1e6}); connect.CodeOf(err) != connect.CodeInvalidArgument {
+		if _, err := n.Logs(t.Context(), &agentv1.LogsRequest{Id: string(id), Limit: 1e6}); codeOf(err) != connect.CodeInvalidArgument {
 			t.Errorf("a large limit: %v", err)
 		}
 	})

@@ -15,16 +15,16 @@ func (a *Agent) SetMetadata(ctx context.Context, req *agentv1.SetMetadataRequest
 		err = in.lock(ctx, opUpdate)
 	}
 	if err != nil {
-		return nil, wire.ToConnectError(err)
+		return nil, err
 	}
 	defer a.release(in)
 	r := in.record()
 	if r.State != types.StateRunning || !in.alive() {
-		return nil, wire.ToConnectError(in.stateError(&r))
+		return nil, in.stateError(&r)
 	}
 	r.Metadata = req.GetMetadata()
 	if err := a.apply(context.WithoutCancel(ctx), in, r, transition{event: "metadata_set"}); err != nil {
-		return nil, wire.ToConnectError(err)
+		return nil, err
 	}
 	r = in.record()
 	return &agentv1.SetMetadataResponse{Sandbox: wire.SandboxToWire(&r.Sandbox)}, nil

@@ -22,15 +22,15 @@ func (a *Agent) MountVolume(ctx context.Context, req *agentv1.MountVolumeRequest
 		err = in.lock(ctx, opMount)
 	}
 	if err != nil {
-		return nil, wire.ToConnectError(err)
+		return nil, err
 	}
 	defer a.release(in)
 	r := in.record()
 	if r.State != types.StateRunning || !in.alive() {
-		return nil, wire.ToConnectError(in.stateError(&r))
+		return nil, in.stateError(&r)
 	}
 	if err := a.guests.addMount(ctx, in, wire.MountsFromWire([]*agentv1.VolumeMount{req.GetMount()})[0]); err != nil {
-		return nil, wire.ToConnectError(plainMountError(err))
+		return nil, plainMountError(err)
 	}
 	a.guests.adoptVolumes(ctx, in)
 	r = in.record()

@@ -31,15 +31,15 @@ func (a *Agent) Pause(ctx context.Context, req *agentv1.PauseRequest) (*agentv1.
 	a.syncClock(ctx)
 	in, err := a.visible(req.GetId())
 	if err != nil {
-		return nil, wire.ToConnectError(err)
+		return nil, err
 	}
 	if req.GetTimedOut() {
 		if err := a.checkExpired(ctx, in); err != nil {
-			return nil, wire.ToConnectError(err)
+			return nil, err
 		}
 	}
 	if err := in.lock(ctx, opPause); err != nil {
-		return nil, wire.ToConnectError(err)
+		return nil, err
 	}
 	defer a.release(in)
 	r, cause := in.record(), cmp.Or(types.Cause(req.GetCause()), types.CauseRequest) // a server of 0.4 resumes its own pauses
@@ -47,23 +47,23 @@ func (a *Agent) Pause(ctx context.Context, req *agentv1.PauseRequest) (*agentv1.
 	case r.State == types.StatePaused && r.Interrupted && !req.GetTimedOut() && !cause.Temporary():
 		return a.stayPaused(ctx, in, cause)
 	case r.State == types.StatePaused:
-		return nil, wire.ToConnectError(errdefs.Conflictf("sandbox %s is already paused", in.id))
+		return nil, errdefs.Conflictf("sandbox %s is already paused", in.id)
 	case r.State != types.StateRunning || !in.alive():
-		return nil, wire.ToConnectError(in.stateError(&r))
+		return nil, in.stateError(&r)
 	}
 	if err := checkGeneration(&r.Sandbox, req.GetGeneration()); err != nil {
-		return nil, wire.ToConnectError(err)
+		return nil, err
 	}
 	if req.GetTimedOut() {
 		if err := a.checkIdle(ctx, in); err != nil {
-			return nil, wire.ToConnectError(err)
+			return nil, err
 		}
 		err = a.saver.autoPause(ctx, in)
 	} else {
 		err = a.saver.pause(ctx, in, wire.CheckpointKind(req.GetKind()), cause, req.GetReason())
 	}
 	if err != nil {
-		return nil, wire.ToConnectError(err)
+		return nil, err
 	}
 	r = in.record()
 	return &agentv1.PauseResponse{Sandbox: wire.SandboxToWire(&r.Sandbox), Load: a.Load()}, nil
@@ -164,7 +164,7 @@ func (a *Agent) stayPaused(ctx context.Context, in *instance, cause types.Cause)
 	}
 	r.Cause, r.Interrupted, r.PausedAt = cause, false, at
 	if err := a.apply(context.WithoutCancel(ctx), in, r, transition{event: "paused"}); err != nil {
-		return nil, wire.ToConnectError(err)
+		return nil, err
 	}
 	r = in.record()
 	return &agentv1.PauseResponse{Sandbox: wire.SandboxToWire(&r.Sandbox), Load: a.Load()}, nil

@@ -141,7 +141,7 @@ func TestPauseFilesOnly(t *testing.T) {
 		}
 		m.check(n.pauseIt(id, kindMemory))
 		_, err := n.resumeIt(id, func(r *agentv1.ResumeRequest) { r.Cold = true })
-		if connect.CodeOf(err) != connect.CodeUnimplemented {
+		if codeOf(err) != connect.CodeUnimplemented {
 			t.Errorf("cold resume of a memory checkpoint: %v", err)
 		}
 		n.verify()

@@ -91,7 +91,7 @@ func (a *Agent) RecoverSandbox(ctx context.Context, req *agentv1.RecoverSandboxR
 		err = in.lock(ctx, opRecovery)
 	}
 	if err != nil {
-		return nil, wire.ToConnectError(err)
+		return nil, err
 	}
 	defer a.release(in)
 	switch r := in.record(); {
@@ -103,7 +103,7 @@ func (a *Agent) RecoverSandbox(ctx context.Context, req *agentv1.RecoverSandboxR
 		err = a.guests.returnToPoint(context.WithoutCancel(ctx), in, r, r.Reason, r.Interrupted)
 	}
 	if err != nil {
-		return nil, wire.ToConnectError(err)
+		return nil, err
 	}
 	r := in.record()
 	return &agentv1.RecoverSandboxResponse{Sandbox: wire.SandboxToWire(&r.Sandbox)}, nil

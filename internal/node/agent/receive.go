@@ -19,26 +19,26 @@ import (
 // Receive admits a sandbox from another node and fetches its state. After an error, nothing of the sandbox remains on this node.
 func (a *Agent) Receive(ctx context.Context, req *agentv1.ReceiveRequest) (*agentv1.ReceiveResponse, error) {
 	if err := a.CheckServer(); err != nil && req.GetParcel() == nil {
-		return nil, wire.ToConnectError(err)
+		return nil, err
 	}
 	r, err := a.mover.receivedRecord(ctx, req)
 	if err == nil {
 		err = a.checkSandbox(r.Project, r.Engine)
 	}
 	if err != nil {
-		return nil, wire.ToConnectError(err)
+		return nil, err
 	}
 	startedAt := time.Now()
 	in, err := a.mover.admitReceived(journal.WithReservation(ctx, req.GetReservation()), r)
 	if err != nil {
-		return nil, wire.ToConnectError(err)
+		return nil, err
 	}
 	moved, err := a.mover.receive(ctx, in, sourcesOf(req), req.GetParcel().GetSandbox().GetGeneration())
 	a.release(in)
 	if err != nil {
 		a.log.WarnContext(ctx, "sandbox not received", slog.String("op", "receive"), slog.String("sandbox_id", string(in.id)),
 			slog.Duration("after", time.Since(startedAt)), slog.Any("err", err))
-		return nil, wire.ToConnectError(err)
+		return nil, err
 	}
 	rec := in.record()
 	a.log.InfoContext(ctx, "sandbox received", slog.String("op", "receive"), slog.String("sandbox_id", string(in.id)),
@@ -203,13 +203,13 @@ func (mv *mover) dropFetched(ctx context.Context, r *journal.Record) {
 func (a *Agent) Forget(ctx context.Context, req *agentv1.ForgetRequest) (*agentv1.ForgetResponse, error) {
 	if id := req.GetReplica(); id != "" {
 		if err := a.artifacts.ForgetReplica(ctx, id); err != nil {
-			return nil, wire.ToConnectError(fmt.Errorf("forget replica %.80s: %w", id, err))
+			return nil, fmt.Errorf("forget replica %.80s: %w", id, err)
 		}
 		a.wakeReconciler() // its image may have lost its last user
 	}
 	if in, ok := a.get(types.SandboxID(req.GetId())); ok {
 		if err := a.mover.forgetCopy(ctx, in, req.GetBelow()); err != nil {
-			return nil, wire.ToConnectError(err)
+			return nil, err
 		}
 	}
 	return &agentv1.ForgetResponse{Load: a.Load()}, nil

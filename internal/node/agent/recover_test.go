@@ -58,7 +58,7 @@ func TestRestart(t *testing.T) {
 		if got := m.server.types(dies); got != "created started lost" {
 			t.Errorf("reported: %q", got)
 		}
-		if err := n.kill(dies); !errors.Is(err, errdefs.ErrNotFound) && connect.CodeOf(err) != connect.CodeNotFound {
+		if err := n.kill(dies); !errors.Is(err, errdefs.ErrNotFound) && codeOf(err) != connect.CodeNotFound {
 			t.Errorf("kill of a lost sandbox: %v", err)
 		}
 		synctest.Wait()

@@ -19,7 +19,7 @@ func (a *Agent) Resize(ctx context.Context, req *agentv1.ResizeRequest) (*agentv
 		err = in.lock(ctx, opUpdate)
 	}
 	if err != nil {
-		return nil, wire.ToConnectError(err)
+		return nil, err
 	}
 	defer a.release(in)
 	size := wire.ResourcesFromWire(req.GetResources())
@@ -27,7 +27,7 @@ func (a *Agent) Resize(ctx context.Context, req *agentv1.ResizeRequest) (*agentv
 		err = a.saver.resize(context.WithoutCancel(ctx), in, size)
 	}
 	if err != nil {
-		return nil, wire.ToConnectError(err)
+		return nil, err
 	}
 	r := in.record()
 	return &agentv1.ResizeResponse{Sandbox: wire.SandboxToWire(&r.Sandbox), Load: a.Load()}, nil

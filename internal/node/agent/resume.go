@@ -43,7 +43,7 @@ func (a *Agent) Resume(ctx context.Context, req *agentv1.ResumeRequest) (*agentv
 	a.syncClock(ctx)
 	in, err := a.visible(req.GetId())
 	if err != nil {
-		return nil, wire.ToConnectError(err)
+		return nil, err
 	}
 	w := resumeSpec{
 		lifetime: lifetime{forever: req.GetTimeout() == nil, extendOnly: req.GetExtendOnly()},
@@ -51,12 +51,12 @@ func (a *Agent) Resume(ctx context.Context, req *agentv1.ResumeRequest) (*agentv
 	}
 	if !w.forever {
 		if w.timeout, err = fromWireTimeout(req.GetTimeout()); err != nil {
-			return nil, wire.ToConnectError(err)
+			return nil, err
 		}
 	}
 	resumed, err := a.saver.resume(journal.WithReservation(ctx, req.GetReservation()), in, &w)
 	if err != nil {
-		return nil, wire.ToConnectError(err)
+		return nil, err
 	}
 	r := in.record()
 	return &agentv1.ResumeResponse{Sandbox: wire.SandboxToWire(&r.Sandbox), Load: a.Load(), Resumed: resumed}, nil

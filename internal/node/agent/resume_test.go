@@ -138,7 +138,7 @@ func TestResumeRunningSandbox(t *testing.T) {
 			}
 		}
 		m.check(n.kill(id))
-		if _, err := n.resumeIt(id); connect.CodeOf(err) != connect.CodeNotFound {
+		if _, err := n.resumeIt(id); codeOf(err) != connect.CodeNotFound {
 			t.Errorf("resume of a stopped sandbox: %v", err)
 		}
 	})

@@ -24,7 +24,7 @@ func (a *Agent) Rollback(ctx context.Context, req *agentv1.RollbackRequest) (*ag
 		err = checkpoint.CheckID(req.GetCheckpointId())
 	}
 	if err != nil {
-		return nil, wire.ToConnectError(err)
+		return nil, err
 	}
 	startedAt := time.Now()
 	err = a.saver.rollback(ctx, in, req.GetCheckpointId(), req.GetPermitted())
@@ -32,7 +32,7 @@ func (a *Agent) Rollback(ctx context.Context, req *agentv1.RollbackRequest) (*ag
 	if err != nil {
 		a.log.WarnContext(ctx, "sandbox not rolled back", slog.String("op", "rollback"), slog.String("sandbox_id", string(in.id)),
 			slog.Duration("after", time.Since(startedAt)), slog.Any("err", err))
-		return nil, wire.ToConnectError(err)
+		return nil, err
 	}
 	a.log.InfoContext(ctx, "sandbox rolled back", slog.String("op", "rollback"), slog.String("sandbox_id", string(in.id)),
 		slog.String("checkpoint_id", req.GetCheckpointId()), slog.Duration("after", time.Since(startedAt)))

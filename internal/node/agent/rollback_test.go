@@ -29,7 +29,7 @@ func TestRollback(t *testing.T) {
 		for checkpoint, code := range map[string]connect.Code{
 			"others": connect.CodeInvalidArgument, "unknown": connect.CodeNotFound, "?": connect.CodeInvalidArgument,
 		} {
-			if err := n.rewind(id, checkpoint); connect.CodeOf(err) != code {
+			if err := n.rewind(id, checkpoint); codeOf(err) != code {
 				t.Errorf("to %s: %v", checkpoint, err)
 			}
 		}

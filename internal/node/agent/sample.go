@@ -117,18 +117,18 @@ func (a *Agent) sampleOne(ctx context.Context, in *instance) error {
 func (a *Agent) Metrics(ctx context.Context, req *agentv1.MetricsRequest) (*agentv1.MetricsResponse, error) {
 	in, err := a.visible(req.GetId())
 	if err != nil {
-		return nil, wire.ToConnectError(err)
+		return nil, err
 	}
 	r := in.record()
 	if r.State.Ended() {
-		return nil, wire.ToConnectError(errdefs.NotFoundf("sandbox %s is %s: %s", in.id, r.State, stopReason(&r)))
+		return nil, errdefs.NotFoundf("sandbox %s is %s: %s", in.id, r.State, stopReason(&r))
 	}
 	in.mu.Lock()
 	none := len(in.samples.points) == 0
 	in.mu.Unlock()
 	if none && r.State == types.StateRunning {
 		if err := a.sampleOne(ctx, in); err != nil {
-			return nil, wire.ToConnectError(err)
+			return nil, err
 		}
 	}
 	in.mu.Lock()

@@ -20,15 +20,15 @@ func (a *Agent) UnmountVolume(ctx context.Context, req *agentv1.UnmountVolumeReq
 		err = in.lock(ctx, opMount)
 	}
 	if err != nil {
-		return nil, wire.ToConnectError(err)
+		return nil, err
 	}
 	defer a.release(in)
 	r := in.record()
 	if r.State != types.StateRunning || !in.alive() {
-		return nil, wire.ToConnectError(in.stateError(&r))
+		return nil, in.stateError(&r)
 	}
 	if err := a.guests.removeMount(context.WithoutCancel(ctx), in, req.GetPath()); err != nil {
-		return nil, wire.ToConnectError(err)
+		return nil, err
 	}
 	if in.record().NeedsPoint {
 		in.restartPoints(now())

@@ -14,7 +14,6 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/lib/diskclaim"
 	agentv1 "github.com/cloister-dev/cloister/internal/rpc/gen/agent/v1"
-	"github.com/cloister-dev/cloister/internal/rpc/wire"
 )
 
 // Limits on retained builds and their logs.
@@ -164,7 +163,7 @@ func newBuildID() string {
 func (b *Builder) Build(_ context.Context, req *agentv1.BuildRequest) (*agentv1.BuildResponse, error) {
 	o, err := fromWireBuild(req)
 	if err != nil {
-		return nil, wire.ToConnectError(err)
+		return nil, err
 	}
 	bd, mine := b.begin(o.template, req.GetBuildId())
 	if !mine {
@@ -184,7 +183,7 @@ func (b *Builder) Build(_ context.Context, req *agentv1.BuildRequest) (*agentv1.
 		return b.execute(ctx, bd, o)
 	}
 	if err := b.startBuild(bd, first, o.cache, o.base, work); err != nil {
-		return nil, wire.ToConnectError(err)
+		return nil, err
 	}
 	return &agentv1.BuildResponse{BuildId: bd.id}, nil
 }
@@ -231,16 +230,16 @@ func (b *Builder) startBuild(bd *build, first *lane, owner, input string, work f
 func (b *Builder) CancelBuild(ctx context.Context, req *agentv1.CancelBuildRequest) (*agentv1.CancelBuildResponse, error) {
 	bd, err := b.get(req.GetBuildId())
 	if err != nil {
-		return nil, wire.ToConnectError(err)
+		return nil, err
 	}
 	if !bd.stop(errCancelled) {
-		return nil, wire.ToConnectError(errdefs.Conflictf("build %s has already finished", bd.id))
+		return nil, errdefs.Conflictf("build %s has already finished", bd.id)
 	}
 	select {
 	case <-bd.done:
 		return &agentv1.CancelBuildResponse{}, nil
 	case <-ctx.Done():
-		return nil, wire.ToConnectError(ctx.Err())
+		return nil, ctx.Err()
 	}
 }
 
@@ -249,15 +248,15 @@ func (b *Builder) CancelBuild(ctx context.Context, req *agentv1.CancelBuildReque
 func (b *Builder) GetBuild(ctx context.Context, req *agentv1.GetBuildRequest) (*agentv1.GetBuildResponse, error) {
 	bd, err := b.get(req.GetBuildId())
 	if err != nil {
-		return nil, wire.ToConnectError(err)
+		return nil, err
 	}
 	from, limit := int(req.GetOffset()), int(req.GetLimit())
 	if from < 0 || limit < 0 {
-		return nil, wire.ToConnectError(errdefs.Invalidf("offset of %d and limit of %d: expected 0 or more", from, limit))
+		return nil, errdefs.Invalidf("offset of %d and limit of %d: expected 0 or more", from, limit)
 	}
 	wait := req.GetWait().AsDuration()
 	if wait < 0 {
-		return nil, wire.ToConnectError(errdefs.Invalidf("wait of %v: expected 0 or more", wait))
+		return nil, errdefs.Invalidf("wait of %v: expected 0 or more", wait)
 	}
 	timer := time.NewTimer(min(wait, maxBuildWait))
 	defer timer.Stop()
@@ -269,7 +268,7 @@ func (b *Builder) GetBuild(ctx context.Context, req *agentv1.GetBuildRequest) (*
 	case <-changed:
 	case <-timer.C:
 	case <-ctx.Done():
-		return nil, wire.ToConnectError(ctx.Err())
+		return nil, ctx.Err()
 	}
 	resp, _, _ = bd.since(from, limit)
 	return resp, nil

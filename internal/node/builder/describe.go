@@ -32,7 +32,7 @@ func (b *Builder) DescribeImage(ctx context.Context, req *agentv1.DescribeImageR
 		output, err = b.images.Describe(ctx, o.image)
 	}
 	if err != nil {
-		return nil, wire.ToConnectError(err)
+		return nil, err
 	}
 	labels := output.Config.Labels
 	return &agentv1.DescribeImageResponse{

@@ -25,7 +25,6 @@ import (
 	"github.com/cloister-dev/cloister/internal/lib/durable"
 	"github.com/cloister-dev/cloister/internal/lib/keylock"
 	agentv1 "github.com/cloister-dev/cloister/internal/rpc/gen/agent/v1"
-	"github.com/cloister-dev/cloister/internal/rpc/wire"
 )
 
 // Limits of the archives that builds copy from.
@@ -63,7 +62,7 @@ func (b *Builder) PutFile(ctx context.Context, req *agentv1.PutFileRequest) (*ag
 		err = errdefs.Unavailablef("the disk of node %s is full (%v)", b.node, err)
 	}
 	if err != nil {
-		return nil, wire.ToConnectError(err)
+		return nil, err
 	}
 	return &agentv1.PutFileResponse{Bytes: size, Complete: complete}, nil
 }

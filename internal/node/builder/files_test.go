@@ -15,6 +15,7 @@ import (
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	agentv1 "github.com/cloister-dev/cloister/internal/rpc/gen/agent/v1"
+	"github.com/cloister-dev/cloister/internal/rpc/wire"
 )
 
 // tarball is a gzipped archive with one file.
@@ -62,7 +63,7 @@ func TestPutFile(t *testing.T) {
 	check("nothing", 0, false)(put(0, nil, false))
 	check("a part", 10, false)(put(0, data[:10], false))
 	check("asked", 10, false)(put(0, nil, false))
-	if _, _, err := put(20, data[20:], true); connect.CodeOf(err) != connect.CodeFailedPrecondition {
+	if _, _, err := put(20, data[20:], true); connect.CodeOf(wire.ToConnectError(err)) != connect.CodeFailedPrecondition {
 		t.Errorf("upload with a gap: %v", err)
 	}
 	n = newBuilder(t, dir)
@@ -80,7 +81,7 @@ func TestPutFile(t *testing.T) {
 		"damaged": {Hash: "x", Data: data[:len(data)-4], Complete: true},
 		"no tar":  {Hash: "x", Data: bytes.Repeat([]byte("x"), 2000), Complete: true},
 	} {
-		if _, err := n.PutFile(t.Context(), req); connect.CodeOf(err) != connect.CodeInvalidArgument {
+		if _, err := n.PutFile(t.Context(), req); connect.CodeOf(wire.ToConnectError(err)) != connect.CodeInvalidArgument {
 			t.Errorf("%s: %v", name, err)
 		}
 	}

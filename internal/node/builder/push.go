@@ -17,11 +17,11 @@ import (
 func (b *Builder) Push(_ context.Context, req *agentv1.PushRequest) (*agentv1.PushResponse, error) {
 	switch id, digest, to := req.GetBuildId(), req.GetImageDigest(), req.GetDestination(); {
 	case checkpoint.CheckID(id) != nil:
-		return nil, wire.ToConnectError(errdefs.Invalidf("build id %.80q: expected 1 to 64 characters of a-z, 0-9 and '-'", id))
+		return nil, errdefs.Invalidf("build id %.80q: expected 1 to 64 characters of a-z, 0-9 and '-'", id)
 	case !store.IsDigest(digest):
-		return nil, wire.ToConnectError(errdefs.Invalidf("image digest %.80q: expected sha256: and 64 hex digits", digest))
+		return nil, errdefs.Invalidf("image digest %.80q: expected sha256: and 64 hex digits", digest)
 	case to == "" || len(to) > maxSourceBytes:
-		return nil, wire.ToConnectError(errdefs.Invalidf("destination of %d bytes: expected 1 to %d", len(to), maxSourceBytes))
+		return nil, errdefs.Invalidf("destination of %d bytes: expected 1 to %d", len(to), maxSourceBytes)
 	}
 	g := wire.GuestFromWire(req.GetGuest())
 	output := req.GetConfig()
@@ -48,7 +48,7 @@ func (b *Builder) Push(_ context.Context, req *agentv1.PushRequest) (*agentv1.Pu
 		return buildResult{image: store.Image{Digest: r.Digest}, guest: g, done: "pushed to " + r.Destination}, nil
 	})
 	if err != nil {
-		return nil, wire.ToConnectError(err)
+		return nil, err
 	}
 	return &agentv1.PushResponse{}, nil
 }

@@ -13,7 +13,6 @@ import (
 	"github.com/cloister-dev/cloister/internal/image/imagename"
 	"github.com/cloister-dev/cloister/internal/image/store"
 	agentv1 "github.com/cloister-dev/cloister/internal/rpc/gen/agent/v1"
-	"github.com/cloister-dev/cloister/internal/rpc/wire"
 )
 
 // ResolveImage looks up an image name in its registry.
@@ -23,7 +22,7 @@ func (b *Builder) ResolveImage(ctx context.Context, req *agentv1.ResolveImageReq
 		Project: types.Project(req.GetCache()),
 	}, req.GetWithLayers())
 	if err != nil {
-		return nil, wire.ToConnectError(err)
+		return nil, err
 	}
 	resp := &agentv1.ResolveImageResponse{Digest: found.Digest, Manifests: found.Manifests}
 	for digest, size := range found.Layers {
@@ -39,7 +38,7 @@ const unpackRatio = 4
 func (b *Builder) EstimatePull(_ context.Context, req *agentv1.EstimatePullRequest) (*agentv1.EstimatePullResponse, error) {
 	ref, err := name.ParseReference(strings.TrimPrefix(req.GetSource(), imagename.Prefix))
 	if err != nil {
-		return nil, wire.ToConnectError(errdefs.Invalidf("image reference %.300q: %v", req.GetSource(), err))
+		return nil, errdefs.Invalidf("image reference %.300q: %v", req.GetSource(), err)
 	}
 	var missing, total int64
 	for _, l := range req.GetLayers() {

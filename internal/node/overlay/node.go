@@ -20,7 +20,6 @@ import (
 	"github.com/cloister-dev/cloister/internal/node/egress/policy"
 	"github.com/cloister-dev/cloister/internal/node/guestnet"
 	agentv1 "github.com/cloister-dev/cloister/internal/rpc/gen/agent/v1"
-	"github.com/cloister-dev/cloister/internal/rpc/wire"
 )
 
 // Config holds the settings of a Node. All fields except Advertise, Dial, MemberOf, Log and Confine are required.
@@ -160,7 +159,7 @@ func (n *Node) path() string { return filepath.Join(n.cfg.Dir, "overlay.json") }
 func (n *Node) SetNetworks(ctx context.Context, req *agentv1.SetNetworksRequest) (*agentv1.SetNetworksResponse, error) {
 	v, err := readView(req)
 	if err != nil {
-		return nil, wire.ToConnectError(err)
+		return nil, err
 	}
 	n.applyMu.Lock()
 	defer n.applyMu.Unlock()
@@ -175,22 +174,22 @@ func (n *Node) SetNetworks(ctx context.Context, req *agentv1.SetNetworksRequest)
 	n.refused = err
 	n.mu.Unlock()
 	if err != nil {
-		return nil, wire.ToConnectError(err)
+		return nil, err
 	}
 	next := n.state
 	next.View = v
 	if req.GetRenewKey() {
 		if next.Key, err = wgtypes.GeneratePrivateKey(); err != nil {
-			return nil, wire.ToConnectError(fmt.Errorf("generate a key: %w", err))
+			return nil, fmt.Errorf("generate a key: %w", err)
 		}
 	}
 	if err := next.write(n.path()); err != nil {
-		return nil, wire.ToConnectError(err)
+		return nil, err
 	}
 	defer n.CheckPeers(v.changedSince(&n.state.View)...) // after the tunnel leads to their new nodes
 	n.state = next
 	if err := n.syncTunnel(ctx); err != nil {
-		return nil, wire.ToConnectError(err)
+		return nil, err
 	}
 	n.wake() // other nodes discover this one through its probes
 	public := n.state.Key.PublicKey()

@@ -12,14 +12,13 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/lib/durable"
 	agentv1 "github.com/cloister-dev/cloister/internal/rpc/gen/agent/v1"
-	"github.com/cloister-dev/cloister/internal/rpc/wire"
 )
 
 // ListVolumes implements agent.v1. It reads only the node's own directory, so a storage server cannot block it.
 func (k *Manager) ListVolumes(context.Context, *agentv1.ListVolumesRequest) (*agentv1.ListVolumesResponse, error) {
 	entries, err := os.ReadDir(k.cfg.Dir)
 	if ignoreGone(err) != nil {
-		return nil, wire.ToConnectError(fmt.Errorf("list volumes: %w", err))
+		return nil, fmt.Errorf("list volumes: %w", err)
 	}
 	out, seen := &agentv1.ListVolumesResponse{}, map[types.VolumeID]bool{}
 	for _, e := range entries {
@@ -30,7 +29,7 @@ func (k *Manager) ListVolumes(context.Context, *agentv1.ListVolumesRequest) (*ag
 		seen[id] = true
 		spec, err := k.readRecord(id)
 		if err != nil {
-			return nil, wire.ToConnectError(err)
+			return nil, err
 		}
 		v := &agentv1.Volume{
 			Id: string(id), SizeBytes: spec.SizeBytes, Sole: !spec.Shared, Generation: spec.Generation,

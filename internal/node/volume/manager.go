@@ -24,7 +24,6 @@ import (
 	"github.com/cloister-dev/cloister/internal/node/volume/backup"
 	"github.com/cloister-dev/cloister/internal/node/volume/netfs"
 	agentv1 "github.com/cloister-dev/cloister/internal/rpc/gen/agent/v1"
-	"github.com/cloister-dev/cloister/internal/rpc/wire"
 )
 
 // Config holds the settings of a Manager.
@@ -120,7 +119,7 @@ func (k *Manager) PutVolume(ctx context.Context, req *agentv1.PutVolumeRequest) 
 	if req.GetRecover() {
 		at, err := k.recover(ctx, req.GetVolume())
 		if err != nil {
-			return nil, wire.ToConnectError(err)
+			return nil, err
 		}
 		k.writeLabel(ctx, req.GetVolume())
 		return &agentv1.PutVolumeResponse{CopiedAt: timestamppb.New(at)}, nil
@@ -130,7 +129,7 @@ func (k *Manager) PutVolume(ctx context.Context, req *agentv1.PutVolumeRequest) 
 		err = k.copyFiles(ctx, types.VolumeID(req.GetCopyOf()), req.GetVolume())
 	}
 	if err != nil {
-		return nil, wire.ToConnectError(err)
+		return nil, err
 	}
 	k.writeLabel(ctx, req.GetVolume())
 	return &agentv1.PutVolumeResponse{}, nil
@@ -183,7 +182,7 @@ func (k *Manager) recover(ctx context.Context, v *agentv1.Volume) (time.Time, er
 // RemoveVolume implements agent.v1.
 func (k *Manager) RemoveVolume(ctx context.Context, req *agentv1.RemoveVolumeRequest) (*agentv1.RemoveVolumeResponse, error) {
 	if err := k.remove(ctx, req); err != nil {
-		return nil, wire.ToConnectError(fmt.Errorf("remove volume %.80s: %w", req.GetVolumeId(), err))
+		return nil, fmt.Errorf("remove volume %.80s: %w", req.GetVolumeId(), err)
 	}
 	return &agentv1.RemoveVolumeResponse{}, nil
 }
@@ -256,7 +255,7 @@ func (k *Manager) ResizeVolume(ctx context.Context, req *agentv1.ResizeVolumeReq
 		}
 	}
 	if err != nil {
-		return nil, wire.ToConnectError(fmt.Errorf("resize volume: %w", err))
+		return nil, fmt.Errorf("resize volume: %w", err)
 	}
 	return &agentv1.ResizeVolumeResponse{}, nil
 }
@@ -269,7 +268,7 @@ func (k *Manager) ReleaseVolume(ctx context.Context, req *agentv1.ReleaseVolumeR
 		err = d.release(ctx, id)
 	}
 	if err != nil && !errors.Is(err, errdefs.ErrNotFound) {
-		return nil, wire.ToConnectError(fmt.Errorf("release volume %.80s: %w", id, err))
+		return nil, fmt.Errorf("release volume %.80s: %w", id, err)
 	}
 	return &agentv1.ReleaseVolumeResponse{}, nil
 }
@@ -278,11 +277,11 @@ func (k *Manager) ReleaseVolume(ctx context.Context, req *agentv1.ReleaseVolumeR
 func (k *Manager) ProbeStorage(ctx context.Context, req *agentv1.ProbeStorageRequest) (*agentv1.ProbeStorageResponse, error) {
 	d, err := k.driverOf(specOf(req.GetStorage()))
 	if err != nil {
-		return nil, wire.ToConnectError(err)
+		return nil, err
 	}
 	resp, err := d.probe(ctx, req)
 	if err != nil {
-		return nil, wire.ToConnectError(err)
+		return nil, err
 	}
 	return resp, nil
 }

@@ -10,14 +10,13 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/node/filetree"
 	agentv1 "github.com/cloister-dev/cloister/internal/rpc/gen/agent/v1"
-	"github.com/cloister-dev/cloister/internal/rpc/wire"
 )
 
 // MeasureVolume implements agent.v1. Like du, it counts allocated blocks, and a file with several links once.
 func (k *Manager) MeasureVolume(ctx context.Context, req *agentv1.MeasureVolumeRequest) (*agentv1.MeasureVolumeResponse, error) {
 	used, err := k.measure(ctx, types.VolumeID(req.GetVolumeId()))
 	if err != nil {
-		return nil, wire.ToConnectError(fmt.Errorf("measure volume %.80s: %w", req.GetVolumeId(), err))
+		return nil, fmt.Errorf("measure volume %.80s: %w", req.GetVolumeId(), err)
 	}
 	return &agentv1.MeasureVolumeResponse{UsedBytes: used}, nil
 }

@@ -131,7 +131,8 @@ func (e *codedError) As(target any) bool {
 	return ok
 }
 
-// ToConnectError attaches the Connect code to an error that a service returns. An in-process caller can still test its kind.
+// ToConnectError attaches the Connect code to an error that a service returns. An in-process caller can still test its kind. Services do
+// not call it: WithCodes and the local clients do.
 func ToConnectError(err error) error {
 	if err == nil {
 		return nil
@@ -145,4 +146,33 @@ func ToConnectError(err error) error {
 		code = connect.CodeDeadlineExceeded
 	}
 	return &codedError{err: err, code: code}
+}
+
+// WithCodes returns the option that applies ToConnectError to every error of a service's handler.
+func WithCodes() connect.HandlerOption { return connect.WithInterceptors(codeInterceptor{}) }
+
+type codeInterceptor struct{}
+
+func (codeInterceptor) WrapUnary(next connect.UnaryFunc) connect.UnaryFunc {
+	return func(ctx context.Context, req connect.AnyRequest) (connect.AnyResponse, error) {
+		return withCode(next(ctx, req))
+	}
+}
+
+func (codeInterceptor) WrapStreamingHandler(next connect.StreamingHandlerFunc) connect.StreamingHandlerFunc {
+	return func(ctx context.Context, conn connect.StreamingHandlerConn) error {
+		err := next(ctx, conn)
+		if _, ok := err.(*connect.Error); ok { //nolint:errorlint // only the stream's own errors, such as that of a malformed request
+			return err
+		}
+		return ToConnectError(err)
+	}
+}
+
+func (codeInterceptor) WrapStreamingClient(next connect.StreamingClientFunc) connect.StreamingClientFunc {
+	return next
+}
+
+func withCode[Response any](resp Response, err error) (Response, error) {
+	return resp, ToConnectError(err)
 }

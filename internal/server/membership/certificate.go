@@ -19,7 +19,6 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
 	clusterv1 "github.com/cloister-dev/cloister/internal/rpc/gen/cluster/v1"
-	"github.com/cloister-dev/cloister/internal/rpc/wire"
 	"github.com/cloister-dev/cloister/internal/server/cluster"
 	"github.com/cloister-dev/cloister/internal/server/templates"
 )
@@ -121,14 +120,14 @@ func (ms *Manager) caller(ctx context.Context) (types.Member, error) {
 func (ms *Manager) Renew(ctx context.Context, req *clusterv1.RenewRequest) (*clusterv1.RenewResponse, error) {
 	m, err := ms.caller(ctx)
 	if err != nil {
-		return nil, wire.ToConnectError(err)
+		return nil, err
 	}
 	chain, cert, err := ms.admission.sign(req.GetCertificateRequest(), m)
 	if err != nil {
-		return nil, wire.ToConnectError(err)
+		return nil, err
 	}
 	if _, err := ms.admission.members.RenewMember(ctx, m, cert.key, cert.record(), time.Now().UTC()); err != nil {
-		return nil, wire.ToConnectError(fmt.Errorf("renew certificate of %s: %w", m, err))
+		return nil, fmt.Errorf("renew certificate of %s: %w", m, err)
 	}
 	ms.admission.renewals.done(m)
 	ms.cluster.Log.LogAttrs(ctx, slog.LevelInfo, "certificate renewed", slog.String("member", m.String()), slog.Time("expires", cert.expires))
@@ -146,7 +145,7 @@ func (ms *Manager) Readmit(ctx context.Context, req *clusterv1.ReadmitRequest) (
 	resp, err := ms.readmit(ctx, req)
 	if err != nil {
 		ms.cluster.Log.LogAttrs(ctx, slog.LevelWarn, "member not readmitted", cluster.ErrAttr(err))
-		return nil, wire.ToConnectError(err)
+		return nil, err
 	}
 	return resp, nil
 }
@@ -189,10 +188,10 @@ func (ms *Manager) readmit(ctx context.Context, req *clusterv1.ReadmitRequest) (
 func (ms *Manager) Leave(ctx context.Context, req *clusterv1.LeaveRequest) (*clusterv1.LeaveResponse, error) {
 	m, err := ms.caller(ctx)
 	if err != nil {
-		return nil, wire.ToConnectError(err)
+		return nil, err
 	}
 	if err := ms.leave(ctx, m, req.GetForce()); err != nil {
-		return nil, wire.ToConnectError(err)
+		return nil, err
 	}
 	return &clusterv1.LeaveResponse{}, nil
 }
@@ -274,28 +273,28 @@ func (ms *Manager) Run(ctx context.Context) {
 func (ms *Manager) Templates(ctx context.Context, req *clusterv1.TemplatesRequest) (*clusterv1.TemplatesResponse, error) {
 	m, err := ms.caller(ctx)
 	if err != nil {
-		return nil, wire.ToConnectError(err)
+		return nil, err
 	}
 	if m.Role != types.RoleNode {
-		return nil, wire.ToConnectError(errdefs.Deniedf("only nodes can list templates: %s is not a node", m))
+		return nil, errdefs.Deniedf("only nodes can list templates: %s is not a node", m)
 	}
 	has := ms.cluster.Nodes.Images(types.NodeID(m.ID))
 	all, err := ms.templates.Select(ctx, templates.UsingAny(has)...)
 	if err != nil {
-		return nil, wire.ToConnectError(fmt.Errorf("list templates for %s: %w", m, err))
+		return nil, fmt.Errorf("list templates for %s: %w", m, err)
 	}
 	reach := ms.cluster.Nodes.RecordOf(types.NodeID(m.ID)).Reach() // a node can claim any image
 	all = slices.DeleteFunc(all, func(t types.Template) bool { return !templates.MayStore(reach, &t) })
 	resp := &clusterv1.TemplatesResponse{}
 	if resp.Ceilings, err = json.Marshal(ms.cluster.Ceilings.All()); err != nil {
-		return nil, wire.ToConnectError(fmt.Errorf("encode outbound ceilings: %w", err))
+		return nil, fmt.Errorf("encode outbound ceilings: %w", err)
 	}
 	sum := sha256.New()
 	_, _ = sum.Write(resp.GetCeilings()) // never fails
 	for _, t := range startable(all, has) {
 		text, err := json.Marshal(t)
 		if err != nil {
-			return nil, wire.ToConnectError(fmt.Errorf("encode template %s: %w", t.ID, err))
+			return nil, fmt.Errorf("encode template %s: %w", t.ID, err)
 		}
 		_, _ = sum.Write(append(text, '\n')) // never fails
 		resp.Templates = append(resp.Templates, text)

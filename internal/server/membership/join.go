@@ -18,7 +18,6 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/types"
 	clusterv1 "github.com/cloister-dev/cloister/internal/rpc/gen/cluster/v1"
 	"github.com/cloister-dev/cloister/internal/rpc/gen/cluster/v1/clusterv1connect"
-	"github.com/cloister-dev/cloister/internal/rpc/wire"
 	"github.com/cloister-dev/cloister/internal/server/cluster"
 	"github.com/cloister-dev/cloister/internal/server/store"
 )
@@ -118,7 +117,7 @@ func (ms *Manager) Join(ctx context.Context, req *clusterv1.JoinRequest) (*clust
 	if err != nil {
 		ms.cluster.Log.LogAttrs(ctx, slog.LevelWarn, "join refused", slog.String("id", fmt.Sprintf("%.40s", req.GetId())),
 			slog.String("name", fmt.Sprintf("%.80s", req.GetName())), cluster.ErrAttr(err))
-		return nil, wire.ToConnectError(err)
+		return nil, err
 	}
 	return resp, nil
 }

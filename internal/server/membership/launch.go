@@ -9,7 +9,6 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
 	clusterv1 "github.com/cloister-dev/cloister/internal/rpc/gen/cluster/v1"
-	"github.com/cloister-dev/cloister/internal/rpc/wire"
 	"github.com/cloister-dev/cloister/internal/server/store"
 )
 
@@ -43,7 +42,7 @@ func (ms *Manager) SetLaunch(number, servers uint32, door LaunchAuthenticator) {
 func (ms *Manager) Invite(ctx context.Context, req *clusterv1.InviteRequest) (*clusterv1.InviteResponse, error) {
 	resp, err := ms.invite(ctx, req)
 	if err != nil {
-		return nil, wire.ToConnectError(err)
+		return nil, err
 	}
 	return resp, nil
 }

@@ -12,7 +12,6 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
 	clusterv1 "github.com/cloister-dev/cloister/internal/rpc/gen/cluster/v1"
-	"github.com/cloister-dev/cloister/internal/rpc/wire"
 	"github.com/cloister-dev/cloister/internal/server/cluster"
 	"github.com/cloister-dev/cloister/internal/server/store"
 )
@@ -66,7 +65,7 @@ func (r *renewals) forget(m types.Member) {
 func (ms *Manager) CheckCertificate(ctx context.Context, req *clusterv1.CheckCertificateRequest) (*clusterv1.CheckCertificateResponse, error) {
 	m, err := ms.caller(ctx)
 	if err != nil {
-		return nil, wire.ToConnectError(err)
+		return nil, err
 	}
 	var keys [][]byte
 	if len(req.GetLaunchSum()) > 0 && ms.admission.auth != nil {

@@ -36,26 +36,26 @@ func (ns *Manager) Register(ctx context.Context, req *nodev1.RegisterRequest) (*
 	ns.registering.RLock()
 	defer ns.registering.RUnlock()
 	if err := ns.members.CheckNode(ctx, req.GetNodeId()); err != nil {
-		return nil, wire.ToConnectError(err)
+		return nil, err
 	}
 	n, err := nodeFromWire(req)
 	if err != nil {
-		return nil, wire.ToConnectError(err)
+		return nil, err
 	}
 	if err := errors.Join(ns.members.AdoptCaller(ctx, n.Name, n.Version), ns.networks.AdoptPrefixes(ctx, n.ID, req.GetNetworkPrefixes())); err != nil {
-		return nil, wire.ToConnectError(err)
+		return nil, err
 	}
 	egressCA, err := ns.egressCA(ctx)
 	if err != nil {
-		return nil, wire.ToConnectError(err)
+		return nil, err
 	}
 	now := time.Now()
 	n, epoch, err := ns.admit(ctx, n, slices.Concat(req.GetImageDigests(), req.GetCheckpointIds()), now)
 	if err != nil {
-		return nil, wire.ToConnectError(err)
+		return nil, err
 	}
 	if err := ns.records.PutNode(ctx, n); err != nil {
-		return nil, wire.ToConnectError(fmt.Errorf("record node %s: %w", n.ID, err))
+		return nil, fmt.Errorf("record node %s: %w", n.ID, err)
 	}
 	ns.cluster.Log.LogAttrs(ctx, slog.LevelInfo, "node registered", cluster.NodeAttr(n.ID), slog.String("name", n.Name),
 		slog.String("version", n.Version), slog.Int64("epoch", epoch))
@@ -138,12 +138,12 @@ func (ns *Manager) heartbeat(ctx context.Context, node types.NodeID, req *nodev1
 // events are stored.
 func (ns *Manager) Report(ctx context.Context, req *nodev1.ReportRequest) (*nodev1.ReportResponse, error) {
 	if err := ns.members.CheckNode(ctx, req.GetNodeId()); err != nil {
-		return nil, wire.ToConnectError(err)
+		return nil, err
 	}
 	node, now := types.NodeID(req.GetNodeId()), time.Now()
 	back, err := ns.heartbeat(ctx, node, req, now)
 	if err != nil {
-		return nil, wire.ToConnectError(err)
+		return nil, err
 	}
 	ns.volumes.QueueBackupReports(node, req.GetVolumeCopies())
 	if back && !req.GetFull() {
@@ -154,7 +154,7 @@ func (ns *Manager) Report(ctx context.Context, req *nodev1.ReportRequest) (*node
 	ns.presence.NodeHeartbeat(ns.cluster.Nodes.RecordOf(node), req.GetEpoch())
 	t, err := ns.applyChanges(ctx, node, req, now)
 	if err != nil {
-		return nil, wire.ToConnectError(err)
+		return nil, err
 	}
 	if req.GetFull() {
 		ns.cluster.Orphans.Retain(node, t.named)
@@ -165,14 +165,14 @@ func (ns *Manager) Report(ctx context.Context, req *nodev1.ReportRequest) (*node
 		t.events = append(t.events, ns.markMissing(node, req.GetEpoch(), t.named, now)...)
 	}
 	if err := ns.migration.RecordEnded(ctx, t.over); err != nil {
-		return nil, wire.ToConnectError(errdefs.Unavailablef("record ended sandboxes: %v", err))
+		return nil, errdefs.Unavailablef("record ended sandboxes: %v", err)
 	}
 	if req.GetFull() {
 		ns.cluster.Nodes.MarkReported(node) // from now on, the node may be told to delete stale copies
 		ns.networks.Reported()
 	}
 	if err := ns.storeEvents(ctx, t.events); err != nil {
-		return nil, wire.ToConnectError(err)
+		return nil, err
 	}
 	ns.cluster.CPUTime.Take(readings(req.GetUses(), ns.cluster.Nodes.RecordOf(node).Reach()), now)
 	ns.sandboxes.Expiries.Busy(node, ns.cluster.OfNode(node, req.GetBusy()), now)

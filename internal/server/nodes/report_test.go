@@ -11,6 +11,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
 	nodev1 "github.com/cloister-dev/cloister/internal/rpc/gen/node/v1"
+	"github.com/cloister-dev/cloister/internal/rpc/wire"
 	"github.com/cloister-dev/cloister/internal/server"
 	"github.com/cloister-dev/cloister/internal/server/cluster"
 	"github.com/cloister-dev/cloister/internal/server/sandboxes"
@@ -141,20 +142,20 @@ func TestFullReportKeepsNewerSandbox(t *testing.T) {
 func TestReports(t *testing.T) {
 	c := servertest.NewCluster(t, nil)
 	_, err := c.Nodes.Report(t.Context(), &nodev1.ReportRequest{NodeId: "aaaaaa", Epoch: 5})
-	if connect.CodeOf(err) != connect.CodeFailedPrecondition {
+	if connect.CodeOf(wire.ToConnectError(err)) != connect.CodeFailedPrecondition {
 		t.Errorf("another epoch: %v", err)
 	}
 	_, err = c.Nodes.Report(t.Context(), &nodev1.ReportRequest{NodeId: "zzzzzz", Epoch: 5})
-	if connect.CodeOf(err) != connect.CodeFailedPrecondition {
+	if connect.CodeOf(wire.ToConnectError(err)) != connect.CodeFailedPrecondition {
 		t.Errorf("unknown node: %v", err)
 	}
 	_, err = c.Nodes.Register(t.Context(), &nodev1.RegisterRequest{NodeId: "../x"})
-	if connect.CodeOf(err) != connect.CodeInvalidArgument {
+	if connect.CodeOf(wire.ToConnectError(err)) != connect.CodeInvalidArgument {
 		t.Errorf("bad id: %v", err)
 	}
 	servertest.MustCreate(t, c, servertest.MinuteRequest())
 	c.History.Fail(errors.New("disk full"))
-	if err := c.Report(t, c.Node, false); connect.CodeOf(err) != connect.CodeUnavailable {
+	if err := c.Report(t, c.Node, false); connect.CodeOf(wire.ToConnectError(err)) != connect.CodeUnavailable {
 		t.Errorf("report whose events cannot be stored: %v", err)
 	}
 	c.History.Fail(nil)

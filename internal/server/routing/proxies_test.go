@@ -13,6 +13,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/types"
 	proxyv1 "github.com/cloister-dev/cloister/internal/rpc/gen/proxy/v1"
 	"github.com/cloister-dev/cloister/internal/rpc/gen/proxy/v1/proxyv1connect"
+	"github.com/cloister-dev/cloister/internal/rpc/wire"
 	"github.com/cloister-dev/cloister/internal/server"
 	"github.com/cloister-dev/cloister/internal/server/routing"
 	"github.com/cloister-dev/cloister/internal/server/servertest"
@@ -21,7 +22,7 @@ import (
 // newestTable returns the first message of a route watch, and closes the connection.
 func newestTable(t *testing.T, c *server.Server) *proxyv1.WatchResponse {
 	t.Helper()
-	_, h := proxyv1connect.NewRouteServiceHandler(c.Routing.RouteService(servertest.ProxyCaller, c.Sandboxes.Wake))
+	_, h := proxyv1connect.NewRouteServiceHandler(c.Routing.RouteService(servertest.ProxyCaller, c.Sandboxes.Wake), wire.WithCodes())
 	srv := httptest.NewServer(h)
 	defer srv.Close()
 	ctx, cancel := context.WithCancel(t.Context())

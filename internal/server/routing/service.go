@@ -2,7 +2,6 @@ package routing
 
 import (
 	"context"
-	"fmt"
 	"slices"
 	"sync"
 	"time"
@@ -51,10 +50,10 @@ func (s *routeService) checkVersion(id string) error {
 func (s *routeService) member(ctx context.Context) (string, error) {
 	who, ok := s.caller(ctx)
 	if !ok || who.Role != types.RoleProxy {
-		return "", wire.ToConnectError(errdefs.Deniedf("only proxies can read routes: the caller is %q", who))
+		return "", errdefs.Deniedf("only proxies can read routes: the caller is %q", who)
 	}
 	if s.router.members.Denied(who) {
-		return "", wire.ToConnectError(errdefs.Deniedf("%s is no longer a member of the cluster; join again with a new token", who))
+		return "", errdefs.Deniedf("%s is no longer a member of the cluster; join again with a new token", who)
 	}
 	return who.ID, nil
 }
@@ -66,17 +65,17 @@ func (s *routeService) Watch(ctx context.Context, req *proxyv1.WatchRequest, str
 		return err
 	}
 	if !req.GetTokens() { // 0.1 would open closed ports with the routes that it gets before its first report
-		return wire.ToConnectError(types.ErrTooOld("0.1"))
+		return types.ErrTooOld("0.1")
 	}
 	if err := s.router.members.AdoptCaller(ctx, "", ""); err != nil {
-		return wire.ToConnectError(err)
+		return err
 	}
-	return fmt.Errorf("send routes to proxy %s: %w", id, s.router.watchRoutes(ctx, req, func(msg *proxyv1.WatchResponse) error {
+	return s.router.watchRoutes(ctx, req, func(msg *proxyv1.WatchResponse) error {
 		if err := s.checkVersion(id); err != nil {
 			return err
 		}
 		return stream.Send(msg)
-	}))
+	})
 }
 
 // Position returns the newest version of the routing table.
@@ -95,11 +94,11 @@ func (s *routeService) Lookup(ctx context.Context, req *proxyv1.LookupRequest) (
 	}
 	id, err := types.ParseSandboxID(req.GetId())
 	if err != nil {
-		return nil, wire.ToConnectError(err)
+		return nil, err
 	}
 	r, err := s.router.Route(ctx, id)
 	if err != nil {
-		return nil, wire.ToConnectError(err)
+		return nil, err
 	}
 	resp := &proxyv1.LookupResponse{Route: wire.RouteToWire(r)}
 	if n, ok := s.router.cluster.Routes.Node(r.Node); ok {
@@ -115,11 +114,11 @@ func (s *routeService) Wake(ctx context.Context, req *proxyv1.WakeRequest) (*pro
 	}
 	id, err := types.ParseSandboxID(req.GetId())
 	if err != nil {
-		return nil, wire.ToConnectError(err)
+		return nil, err
 	}
 	r, err := s.wake(ctx, id)
 	if err != nil {
-		return nil, wire.ToConnectError(err)
+		return nil, err
 	}
 	return &proxyv1.WakeResponse{Route: wire.RouteToWire(r)}, nil
 }
@@ -134,7 +133,7 @@ func (s *routeService) Sign(ctx context.Context, req *proxyv1.SignRequest) (*pro
 		Of: types.SandboxID(req.GetId()),
 	})
 	if err != nil {
-		return nil, wire.ToConnectError(err)
+		return nil, err
 	}
 	return &proxyv1.SignResponse{Id: string(id), Holder: string(holder)}, nil
 }
@@ -163,7 +162,7 @@ func (s *routeService) Report(ctx context.Context, req *proxyv1.ReportRequest) (
 		return nil, err
 	}
 	if about := req.GetProxy(); about != nil && types.Level(about.GetRights()) < types.OldestLevel {
-		err := wire.ToConnectError(types.ErrTooOld(about.GetVersion()))
+		err := types.ErrTooOld(about.GetVersion())
 		s.refused.Store(proxy, err)
 		return nil, err
 	}
@@ -172,13 +171,13 @@ func (s *routeService) Report(ctx context.Context, req *proxyv1.ReportRequest) (
 	for _, w := range req.GetActivities() {
 		id, err := types.ParseSandboxID(w.GetId())
 		if err != nil {
-			return nil, wire.ToConnectError(err)
+			return nil, err
 		}
 		all = append(all, types.Activity{ID: id, Open: int(w.GetOpen()), Last: cluster.ShiftTime(wire.TimeFromWire(w.GetLast()), behind)})
 	}
 	acknowledged := s.router.Usage.report(proxy, time.Time{}, req.GetSequence(), req.GetFull(), all)
 	if err := s.router.recordProxy(ctx, proxy, req); err != nil {
-		return nil, wire.ToConnectError(err)
+		return nil, err
 	}
 	return &proxyv1.ReportResponse{AcknowledgedSequence: acknowledged, Within: durationpb.New(ReportWithin)}, nil
 }

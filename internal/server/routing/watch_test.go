@@ -16,6 +16,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/types"
 	proxyv1 "github.com/cloister-dev/cloister/internal/rpc/gen/proxy/v1"
 	"github.com/cloister-dev/cloister/internal/rpc/gen/proxy/v1/proxyv1connect"
+	"github.com/cloister-dev/cloister/internal/rpc/wire"
 	"github.com/cloister-dev/cloister/internal/server"
 	"github.com/cloister-dev/cloister/internal/server/routing"
 	"github.com/cloister-dev/cloister/internal/server/sandboxes"
@@ -25,7 +26,7 @@ import (
 // routeClient returns a client of a server's route service.
 func routeClient(t *testing.T, c *server.Server, caller func(context.Context) (types.Member, bool)) proxyv1connect.RouteServiceClient {
 	t.Helper()
-	_, h := proxyv1connect.NewRouteServiceHandler(c.Routing.RouteService(caller, c.Sandboxes.Wake))
+	_, h := proxyv1connect.NewRouteServiceHandler(c.Routing.RouteService(caller, c.Sandboxes.Wake), wire.WithCodes())
 	srv := httptest.NewServer(h)
 	t.Cleanup(srv.Close)
 	return proxyv1connect.NewRouteServiceClient(srv.Client(), srv.URL)

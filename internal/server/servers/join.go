@@ -14,7 +14,6 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
 	clusterv1 "github.com/cloister-dev/cloister/internal/rpc/gen/cluster/v1"
-	"github.com/cloister-dev/cloister/internal/rpc/wire"
 	"github.com/cloister-dev/cloister/internal/server/cluster"
 	"github.com/cloister-dev/cloister/internal/server/store"
 )
@@ -35,7 +34,7 @@ func (m *Manager) JoinServer(ctx context.Context, req *clusterv1.JoinServerReque
 		m.cfg.Cluster.Log.LogAttrs(ctx, slog.LevelWarn, "server join refused", slog.String("name", fmt.Sprintf("%.80s", req.GetName())), cluster.ErrAttr(err))
 	}
 	if err != nil {
-		return nil, wire.ToConnectError(err)
+		return nil, err
 	}
 	return resp, nil
 }

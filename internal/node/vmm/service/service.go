@@ -57,15 +57,15 @@ func toWire(m *vmm.Info) *vmv1.Machine {
 // PutMachine implements vm.v1.
 func (s *Service) PutMachine(ctx context.Context, req *vmv1.PutMachineRequest) (*vmv1.PutMachineResponse, error) {
 	if err := s.vms.Await(ctx); err != nil {
-		return nil, wire.ToConnectError(err)
+		return nil, err
 	}
 	v := wire.VMFromWire(s.vms.Node(), req.GetMachine())
 	if err := s.gate.CheckProject(v.Project); err != nil {
-		return nil, wire.ToConnectError(err)
+		return nil, err
 	}
 	m, err := s.vms.Put(journal.WithReservation(ctx, req.GetReservation()), v, wire.FirstBootFromWire(req.GetFirstBoot()))
 	if err != nil {
-		return nil, wire.ToConnectError(err)
+		return nil, err
 	}
 	return &vmv1.PutMachineResponse{Machine: toWire(&m)}, nil
 }
@@ -73,10 +73,10 @@ func (s *Service) PutMachine(ctx context.Context, req *vmv1.PutMachineRequest) (
 // RemoveMachine implements vm.v1.
 func (s *Service) RemoveMachine(ctx context.Context, req *vmv1.RemoveMachineRequest) (*vmv1.RemoveMachineResponse, error) {
 	if err := s.vms.Await(ctx); err != nil {
-		return nil, wire.ToConnectError(err)
+		return nil, err
 	}
 	if err := s.vms.Delete(ctx, types.VMID(req.GetId())); err != nil {
-		return nil, wire.ToConnectError(err)
+		return nil, err
 	}
 	return &vmv1.RemoveMachineResponse{Load: s.load()}, nil
 }
@@ -84,11 +84,11 @@ func (s *Service) RemoveMachine(ctx context.Context, req *vmv1.RemoveMachineRequ
 // Command implements vm.v1.
 func (s *Service) Command(ctx context.Context, req *vmv1.CommandRequest) (*vmv1.CommandResponse, error) {
 	if err := s.vms.Await(ctx); err != nil {
-		return nil, wire.ToConnectError(err)
+		return nil, err
 	}
 	m, err := s.vms.Command(journal.WithReservation(ctx, req.GetReservation()), types.VMID(req.GetId()), types.VMAction(req.GetAction()), req.GetGrace().AsDuration())
 	if err != nil {
-		return nil, wire.ToConnectError(err)
+		return nil, err
 	}
 	return &vmv1.CommandResponse{Machine: toWire(&m), Load: s.load()}, nil
 }
@@ -99,14 +99,14 @@ func (s *Service) Snapshot(ctx context.Context, req *vmv1.SnapshotRequest) (*vmv
 		"create": s.vms.Snapshot, "rollback": s.vms.Rollback, "remove": s.vms.DeleteSnapshot,
 	}[req.GetAction()]
 	if do == nil {
-		return nil, wire.ToConnectError(errdefs.Unsupportedf("snapshots: this node does not support the action %.20q", req.GetAction()))
+		return nil, errdefs.Unsupportedf("snapshots: this node does not support the action %.20q", req.GetAction())
 	}
 	if err := errors.Join(types.CheckVMSnapshotName(req.GetName()), s.vms.Await(ctx)); err != nil {
-		return nil, wire.ToConnectError(err)
+		return nil, err
 	}
 	m, err := do(ctx, types.VMID(req.GetId()), req.GetName())
 	if err != nil {
-		return nil, wire.ToConnectError(err)
+		return nil, err
 	}
 	return &vmv1.SnapshotResponse{Machine: toWire(&m)}, nil
 }
@@ -114,11 +114,11 @@ func (s *Service) Snapshot(ctx context.Context, req *vmv1.SnapshotRequest) (*vmv
 // Settle implements vm.v1.
 func (s *Service) Settle(ctx context.Context, req *vmv1.SettleRequest) (*vmv1.SettleResponse, error) {
 	if err := s.vms.Await(ctx); err != nil {
-		return nil, wire.ToConnectError(err)
+		return nil, err
 	}
 	m, err := s.vms.Settle(ctx, types.VMID(req.GetId()))
 	if err != nil {
-		return nil, wire.ToConnectError(err)
+		return nil, err
 	}
 	return &vmv1.SettleResponse{Machine: toWire(&m)}, nil
 }
@@ -126,7 +126,7 @@ func (s *Service) Settle(ctx context.Context, req *vmv1.SettleRequest) (*vmv1.Se
 // Follow implements vm.v1.
 func (s *Service) Follow(ctx context.Context, req *vmv1.FollowRequest) (*vmv1.FollowResponse, error) {
 	if err := s.vms.Await(ctx); err != nil {
-		return nil, wire.ToConnectError(err)
+		return nil, err
 	}
 	wait, cancel := context.WithTimeout(ctx, min(req.GetWait().AsDuration(), maxWait))
 	defer cancel()
