@@ -100,14 +100,8 @@ func TestTransportsUseEnvproxy(t *testing.T) {
 		if name == "internal/lib/envproxy" || within(name, "internal/guest") || within(name, "test") {
 			continue
 		}
-		for _, file := range p.GoFiles {
-			text, err := os.ReadFile(filepath.Join("..", name, file))
-			if err != nil {
-				t.Fatal(err)
-			}
-			if use.Match(text) {
-				t.Errorf("%s/%s uses http.ProxyFromEnvironment; use envproxy.For", name, file)
-			}
+		if use.MatchString(sourceOf(t, p)) {
+			t.Errorf("%s uses http.ProxyFromEnvironment; use envproxy.For", name)
 		}
 	}
 }
@@ -117,6 +111,37 @@ func TestPackageComments(t *testing.T) {
 		if p.Doc == "" && len(p.GoFiles) > 0 && !strings.Contains(p.ImportPath, "/internal/rpc/gen/") {
 			t.Errorf("%s has no package comment", p.ImportPath)
 		}
+	}
+}
+
+// sourceOf returns the text of a package's files, without its tests.
+func sourceOf(t *testing.T, p listed) string {
+	t.Helper()
+	var all strings.Builder
+	for _, file := range p.GoFiles {
+		text, err := os.ReadFile(filepath.Join("..", strings.TrimPrefix(p.ImportPath, module), file))
+		if err != nil {
+			t.Fatal(err)
+		}
+		all.Write(text)
+	}
+	return all.String()
+}
+
+func TestOnlyAdmissionEntersTheQueue(t *testing.T) {
+	for _, p := range listPackages(t) {
+		if enters := strings.Contains(sourceOf(t, p), ".Queue.Enter("); enters != (p.ImportPath == module+"internal/server/admission") {
+			t.Errorf("%s calls Queue.Enter: %t; only package admission may", p.ImportPath, enters)
+		}
+	}
+}
+
+func TestSandboxManagerDoesNotGrow(t *testing.T) {
+	const limit = 135
+	all := listPackages(t)
+	p := all[slices.IndexFunc(all, func(p listed) bool { return p.ImportPath == module+"internal/server/sandboxes" })]
+	if n := len(regexp.MustCompile(`(?m)^func \(\w+ \*?Manager\)`).FindAllString(sourceOf(t, p), -1)); n == 0 || n > limit {
+		t.Errorf("sandboxes.Manager has %d methods, and the limit is %d; give a group of them a type of its own", n, limit)
 	}
 }
 

@@ -17,6 +17,7 @@ import (
 
 	"github.com/cloister-dev/cloister/internal/core/safedial"
 	"github.com/cloister-dev/cloister/internal/core/types"
+	"github.com/cloister-dev/cloister/internal/server/admission"
 	"github.com/cloister-dev/cloister/internal/server/ceiling"
 	"github.com/cloister-dev/cloister/internal/server/cluster"
 	"github.com/cloister-dev/cloister/internal/server/guestio"
@@ -142,6 +143,7 @@ type Server struct {
 	Templates  *templates.Manager
 	Images     *imagecache.Cache
 	Volumes    *volumes.Manager
+	Admission  *admission.Controller
 	Networks   *networks.Manager
 	VMImages   *vmimages.Manager
 	VMs        *vms.Manager
@@ -191,6 +193,7 @@ func New(ctx context.Context, cfg Config) (*Server, error) {
 	s.Cluster.Index.Watch(func(e *cluster.Entry) { s.Watch.Sandbox(&e.Sandbox) })
 	s.setUpTemplates(&cfg, keys.uploads)
 	s.Volumes = volumes.New(s.Cluster, volumes.Config{Records: records.volumes, Classes: cfg.StorageClasses, Secret: keys.volumes, HTTPClient: cfg.NodeFiles})
+	s.Admission = admission.New(s.Cluster, s.Templates, s.Volumes)
 	if s.Networks, err = networks.New(ctx, s.Cluster, networks.Config{Records: records.networks, Range: cfg.NetworkRange, Eager: cfg.NetworksPreallocate, Plain: cfg.NetworksUnencrypted}); err != nil {
 		return nil, err
 	}
@@ -208,14 +211,14 @@ func New(ctx context.Context, cfg Config) (*Server, error) {
 	}
 	s.Routing = routing.New(s.Cluster, s.Liveness, s.Membership, routing.Config{Secret: keys.agents, ClientSecret: keys.clients, DialedProxies: cfg.DialedProxies, Holders: holders.New(s.APIKeys, s.Users), OnListeners: s.Projects.Services.RegisterProxy})
 	s.Liveness.Follow(s.Routing.Usage, s.Membership.NameOf)
-	s.Sandboxes = sandboxes.New(sandboxes.Config{Cluster: s.Cluster, Templates: s.Templates, Images: s.Images, Volumes: s.Volumes, Networks: s.Networks, Routing: s.Routing, Injection: s.Injection, Pins: cfg.Pins, Records: cfg.Records})
+	s.Sandboxes = sandboxes.New(sandboxes.Config{Cluster: s.Cluster, Admission: s.Admission, Templates: s.Templates, Images: s.Images, Volumes: s.Volumes, Networks: s.Networks, Routing: s.Routing, Injection: s.Injection, Pins: cfg.Pins, Records: cfg.Records})
 	if err := s.Sandboxes.Load(ctx, cfg.Store); err != nil {
 		return nil, err
 	}
 	s.GuestIO = guestio.New(s.Sandboxes, s.Routing, cfg.DialGuest, cfg.SSHServer)
 	s.Workshops = workshop.New(s.Cluster, workshop.Config{Records: records.workshops, Templates: s.Templates, Control: s.Sandboxes, VMs: s.VMs, Guests: s.GuestIO, Files: s.VMImages})
 	s.Utilization = utilization.New(s.Cluster.Nodes.List)
-	s.Migration = migration.New(s.Cluster, s.Templates, s.Sandboxes, s.Volumes)
+	s.Migration = migration.New(s.Cluster, s.Templates, s.Sandboxes, s.Volumes, s.Admission)
 	s.Nodes, err = nodes.New(ctx, nodes.Config{
 		Cluster: s.Cluster, Templates: s.Templates, Liveness: s.Liveness, Membership: s.Membership, Routing: s.Routing, Sandboxes: s.Sandboxes, Migration: s.Migration, Volumes: s.Volumes, Networks: s.Networks, VMs: s.VMs,
 		Records: cfg.Nodes, Settings: cfg.Settings, Policies: cfg.Policies, EgressCA: s.Injection.CACertificate,
@@ -255,7 +258,7 @@ func (s *Server) setUpTemplates(cfg *Config, uploadSecret []byte) {
 
 func (s *Server) setUpVMs(cfg *Config, records limitedRecords, keySecret []byte) {
 	s.VMImages = vmimages.New(s.Cluster, vmimages.Config{Records: records.vms, Workshops: records.workshops, Uploads: s.Templates, Dir: cfg.ImageDir, Outbound: cfg.Outbound, Convert: cfg.ConvertImage, ReadHead: cfg.ReadImageHead, Replicate: cfg.ReplicateImage, Debian: cfg.DebianImage})
-	s.VMs = vms.New(s.Cluster, s.VMImages, vms.Config{Records: records.vms, Service: cfg.VMClients, Networks: s.Networks, HTTPClient: cfg.NodeFiles, KeySecret: keySecret, SSHAddress: cfg.VMSSHAddress})
+	s.VMs = vms.New(s.Cluster, s.VMImages, vms.Config{Records: records.vms, Service: cfg.VMClients, Admission: s.Admission, Networks: s.Networks, HTTPClient: cfg.NodeFiles, KeySecret: keySecret, SSHAddress: cfg.VMSSHAddress})
 }
 
 // loadRetention must follow loadRestore.
@@ -303,6 +306,7 @@ func (s *Server) loadRestore(ctx context.Context, cfg *Config) (err error) {
 // connectCallbacks gives the lower components their references to those that New creates later.
 func (s *Server) connectCallbacks() {
 	s.Templates.MakeRoom = s.Migration.MakeRoom
+	s.Sandboxes.Mover = s.Migration
 	s.Volumes.SetPauser(s.Sandboxes)
 	s.Membership.UseNodes(s.Nodes)
 	s.APIKeys.UseAccessSources(s.Users.Issued, s.VMs.Issued, s.Webhooks.Issued, s.Workshops.Issued)

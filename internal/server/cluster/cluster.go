@@ -86,7 +86,7 @@ type Cluster struct {
 	CPUTime *cputime.Counter
 	// Demand has the requests that no node had capacity for.
 	Demand Demand
-	// Queue has the requests that wait for room. Its mutex is acquired before those of Index, Nodes and Quotas.
+	// Queue has the requests that wait for quota or capacity. Only package admission adds them. Its mutex is acquired before those of Index, Nodes and Quotas.
 	Queue *waitqueue.Queue
 
 	History History

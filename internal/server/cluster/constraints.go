@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"fmt"
 
 	"github.com/cloister-dev/cloister/internal/core/types"
@@ -9,9 +10,6 @@ import (
 
 // TemplateConstraints adds a template's scheduling constraints to r. Apply the create's metadata afterwards, so that it takes precedence.
 func TemplateConstraints(r *scheduler.Request, t types.Template) error {
-	if t.NodeSelector == "" && t.NodeAffinity == "" && t.Tolerations == "" {
-		return nil
-	}
 	return ReadConstraints(r, map[string]string{KeyNodeSelector: t.NodeSelector, KeyNodeAffinity: t.NodeAffinity, KeyTolerations: t.Tolerations})
 }
 
@@ -27,25 +25,43 @@ const (
 	KeySticky = types.LabelPrefix + "sticky-key"
 )
 
-// ReadConstraints adds the scheduling constraints in metadata to r. Errors: ErrInvalid, which names the key.
+// Constraints are the scheduling constraints in metadata. Those that it does not specify are nil or empty.
+type Constraints struct {
+	selector    *scheduler.Selector
+	preferences *[]scheduler.Preference
+	tolerations *[]scheduler.Toleration
+	stickyKey   string
+}
+
+// ParseConstraints returns the constraints in metadata. Errors: ErrInvalid, which names the key.
+func ParseConstraints(metadata map[string]string) (Constraints, error) {
+	selector, selectorErr := parseKey(metadata, KeyNodeSelector, scheduler.ParseSelector)
+	preferences, preferencesErr := parseKey(metadata, KeyNodeAffinity, scheduler.ParsePreferences)
+	tolerations, tolerationsErr := parseKey(metadata, KeyTolerations, scheduler.ParseTolerations)
+	return Constraints{selector, preferences, tolerations, metadata[KeySticky]}, cmp.Or(selectorErr, preferencesErr, tolerationsErr)
+}
+
+func parseKey[T any](metadata map[string]string, key string, parse func(string) (T, error)) (*T, error) {
+	if metadata[key] == "" {
+		return nil, nil
+	}
+	value, err := parse(metadata[key])
+	if err != nil {
+		return nil, fmt.Errorf("metadata %s: %w", key, err)
+	}
+	return &value, nil
+}
+
+// Apply replaces the constraints of r with those that c specifies.
+func (c Constraints) Apply(r *scheduler.Request) {
+	r.Selector, r.Preferences = *cmp.Or(c.selector, &r.Selector), *cmp.Or(c.preferences, &r.Preferences)
+	r.Tolerations, r.Key = *cmp.Or(c.tolerations, &r.Tolerations), cmp.Or(c.stickyKey, r.Key)
+}
+
+// ReadConstraints adds the constraints in metadata to r. Errors: those of ParseConstraints.
 func ReadConstraints(r *scheduler.Request, metadata map[string]string) error {
-	if len(metadata) == 0 {
-		return nil
-	}
-	var err error
-	read := func(key string, parse func(string) error) {
-		if text := metadata[key]; text != "" && err == nil {
-			if err = parse(text); err != nil {
-				err = fmt.Errorf("metadata %s: %w", key, err)
-			}
-		}
-	}
-	read(KeyNodeSelector, func(s string) (err error) { r.Selector, err = scheduler.ParseSelector(s); return err })
-	read(KeyNodeAffinity, func(s string) (err error) { r.Preferences, err = scheduler.ParsePreferences(s); return err })
-	read(KeyTolerations, func(s string) (err error) { r.Tolerations, err = scheduler.ParseTolerations(s); return err })
-	if key := metadata[KeySticky]; key != "" {
-		r.Key = key
-	}
+	c, err := ParseConstraints(metadata)
+	c.Apply(r)
 	return err
 }
 

@@ -90,16 +90,13 @@ func (c *Cluster) CreateAt(ctx context.Context, room *Reservation, msg *agentv1.
 		c.Emit(ctx, Event{Type: "crashed", NodeID: node, Project: types.ParseProject(msg.GetProject()), Message: err.Error()})
 	}
 	if errors.Is(err, errdefs.ErrConflict) && errors.Is(ctx.Err(), context.Canceled) { // the node has confirmed the cancellation
-		err = MarkedAs(ctx.Err(), errNotCreated)
+		err = MarkedAs(ctx.Err(), ErrNotCreated)
 	}
 	if err != nil {
 		return types.Sandbox{}, err
 	}
 	return c.IndexResponse(node, resp.GetSandbox())
 }
-
-// errNotCreated marks an error without a kind after which no sandbox exists.
-var errNotCreated = errors.New("no sandbox was created")
 
 // callCreate sends a create. If the caller cancels, it cancels the create with a second call and still waits for the response, which may
 // name a sandbox. A server that has lost its leadership does not wait.

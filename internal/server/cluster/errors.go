@@ -22,6 +22,12 @@ func (m marked) Unwrap() []error { return []error{m.err, m.mark} }
 // ErrNotSent means that a request was never sent, because the node is not connected.
 var ErrNotSent = errors.New("the request was not sent to the node")
 
+// ErrNotCreated marks an error without a kind after which no sandbox exists.
+var ErrNotCreated = errors.New("no sandbox was created")
+
+// ErrNoTarget marks the error of a move that no node accepts. A claim may help.
+var ErrNoTarget = errors.New("no node accepts the move")
+
 // IsNodeFault reports whether an error is the node's fault rather than the request's.
 func IsNodeFault(err error) bool {
 	if err == nil {

@@ -221,3 +221,21 @@ func (f *NodeTable) RecordOutcome(id types.NodeID, failed bool, now time.Time) {
 	}
 	f.refresh(id, nil)
 }
+
+// Allocated returns the resources that a node has reported as allocated.
+func (f *NodeTable) Allocated(id types.NodeID) types.Resources {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if m := f.members[id]; m != nil {
+		return m.load.Allocated
+	}
+	return types.Resources{}
+}
+
+// IsDraining reports whether a node's drain is in progress.
+func (f *NodeTable) IsDraining(id types.NodeID) bool {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	m := f.members[id]
+	return m != nil && m.settings.Drain.Active()
+}

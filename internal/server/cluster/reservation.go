@@ -1,12 +1,9 @@
 package cluster
 
 import (
-	"errors"
-	"maps"
 	"slices"
 	"time"
 
-	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
 	agentv1 "github.com/cloister-dev/cloister/internal/rpc/gen/agent/v1"
 	"github.com/cloister-dev/cloister/internal/server/scheduler"
@@ -135,9 +132,9 @@ func (r *Reservation) Take(node types.NodeID, ask scheduler.Request) bool {
 	return false
 }
 
-// TakeRoom reserves room on a sandbox's own node, where only the capacity matters. ever is false if the sandbox exceeds the whole node.
+// TakeCapacity reserves capacity on a sandbox's own node, where only the capacity matters. ever is false if the sandbox exceeds the whole node.
 // The reservation must hold nothing.
-func (r *Reservation) TakeRoom(node types.NodeID, size types.Resources) (now, ever bool) {
+func (r *Reservation) TakeCapacity(node types.NodeID, size types.Resources) (now, ever bool) {
 	f := r.table
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -152,36 +149,63 @@ func (r *Reservation) TakeRoom(node types.NodeID, size types.Resources) (now, ev
 	return r.node != "", size.Fits(v.Limit)
 }
 
-// Try reserves room on each candidate in turn and calls create, while that returns an error with next set. The candidates are only a
-// sample, so if all of them are full, it continues with the other nodes.
-func (r *Reservation) Try(ask scheduler.Request, candidates []types.NodeID, create func() (next bool, err error)) error {
-	except := map[types.NodeID]bool{}
-	maps.Copy(except, ask.Except)
-	ask.Except = except
-	var last error
-	for {
-		for _, node := range candidates {
-			if !r.Take(node, ask) {
-				continue
-			}
-			next, err := create()
-			if err == nil || !next {
-				return err
-			}
-			last, except[node] = err, true
-		}
-		if last != nil && !errors.Is(last, errdefs.ErrExhausted) {
-			return last
-		}
-		d := r.Place(ask)
-		if candidates = d.Candidates; len(candidates) > 0 {
+// Reservations are on one node, for sandboxes that move together.
+type Reservations []*Reservation
+
+// Of returns the reservation of a sandbox by its index, or nil.
+func (all Reservations) Of(i int) *Reservation {
+	if i >= len(all) {
+		return nil
+	}
+	return all[i]
+}
+
+// Release ends the reservations.
+func (all Reservations) Release() {
+	for _, r := range all {
+		r.Release(nil)
+	}
+}
+
+// ReserveOn reserves capacity for all requests on the first of the nodes that accepts them, or returns nil.
+func (f *NodeTable) ReserveOn(nodes []types.NodeID, asks ...scheduler.Request) (all Reservations) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	for _, node := range nodes {
+		if i, known := f.at[node]; !known || !f.acceptsAll(f.views[i], asks) {
 			continue
 		}
-		if last == nil {
-			last = PlacementError(d)
+		for i := range asks {
+			all = append(all, f.NewReservation())
+			all[i].hold(node, asks[i].Resources, asks[i].Resources.MemoryBytes > 0)
 		}
-		return Unmet("", &ask, &d, last)
+		return all
 	}
+	return nil
+}
+
+// acceptsAll requires mu.
+func (f *NodeTable) acceptsAll(view scheduler.Node, asks []scheduler.Request) bool {
+	for i := range asks {
+		if !scheduler.Accepts(&view, f.policy, &asks[i]) {
+			return false
+		}
+		view.Allocated, view.Sandboxes = view.Allocated.Add(asks[i].Resources), view.Sandboxes+btoi(asks[i].Resources.MemoryBytes > 0)
+	}
+	return true
+}
+
+// Suitable returns the nodes that accept a request, best first, and then those that would with fewer sandboxes.
+func (f *NodeTable) Suitable(ask scheduler.Request) (nodes []types.NodeID) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	ask.Now = time.Now()
+	for _, v := range scheduler.Explain(scheduler.Snapshot{Nodes: f.views, Policy: f.policy}, ask).Verdicts {
+		if v.Suitable() {
+			nodes = append(nodes, v.Node)
+		}
+	}
+	return nodes
 }
 
 // UpdateLoad records the load that a node included in a response. A nil load is ignored.

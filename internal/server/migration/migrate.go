@@ -76,7 +76,7 @@ func (mg *Migrator) MoveInto(ctx context.Context, id types.SandboxID, room *clus
 	}
 	defer release()
 	if box, _ := mg.cluster.Index.Get(id); box.AwaitsRecovery() {
-		return mg.moveRecoverable(ctx, box, "")
+		return mg.MoveRecoverable(ctx, box, "")
 	}
 	return mg.moveTo(ctx, id, moveSpec{room: room})
 }
@@ -95,9 +95,9 @@ func (mg *Migrator) CheckMove(ctx context.Context, id types.SandboxID) error {
 	return err
 }
 
-// moveForResume moves a paused sandbox from a node to one that has the capacity to run it. It does nothing if a concurrent request has moved
-// or resumed the sandbox. Errors: those of Move.
-func (mg *Migrator) moveForResume(ctx context.Context, id types.SandboxID, from types.NodeID, room *cluster.Reservation) error {
+// MoveForResume moves a paused sandbox from a node to one that has the capacity to run it: that of room, if it is not nil. It does nothing
+// if a concurrent request has moved or resumed the sandbox. Errors: those of Move.
+func (mg *Migrator) MoveForResume(ctx context.Context, id types.SandboxID, from types.NodeID, room *cluster.Reservation) error {
 	release, err := mg.cluster.Locks.Acquire(ctx, id)
 	if err != nil {
 		return err
@@ -187,9 +187,9 @@ func (mg *Migrator) planMove(ctx context.Context, id types.SandboxID, spec moveS
 	if err != nil {
 		return nil, err
 	}
-	ask, err := mg.moveRequest(ctx, &box, spec.resuming)
+	ask, err := mg.admission.MoveNeeds(ctx, &box, spec.resuming)
 	if err != nil {
-		return nil, err
+		return nil, tiedIfConflict(err)
 	}
 	ask.Only = cmp.Or(v.Node, spec.only, ask.Only)
 	t := &transfer{Handle: cluster.Handle{Sandbox: box, Agent: agent}, ask: ask}
@@ -210,44 +210,6 @@ func (mg *Migrator) checkMovable(box *types.Sandbox) error {
 		return errdefs.Conflictf("sandbox %s is being recovered because node %s lost it", box.ID, box.NodeID)
 	}
 	return nil
-}
-
-// moveRequest returns what a sandbox needs from another node.
-func (mg *Migrator) moveRequest(ctx context.Context, box *types.Sandbox, resuming bool) (scheduler.Request, error) {
-	source, ok := mg.cluster.Nodes.Record(box.NodeID)
-	if !ok {
-		return scheduler.Request{}, errdefs.Unavailablef("sandbox %s: its node %s is not known", box.ID, box.NodeID)
-	}
-	ask := scheduler.Request{
-		Project: box.Project, Resources: box.Resources, Image: box.ImageDigest, Fetch: true, Key: string(box.TemplateID), Engine: box.Engine.NodeCapability(),
-		MadeOn: source.Compatibility().For(box),
-	}
-	if !box.Engine.SavesMemory() {
-		ask.MadeOn = ask.MadeOn.ForBoot()
-	}
-	if box.State == types.StatePaused {
-		if !resuming {
-			ask.Resources = types.Resources{DiskBytes: box.Resources.DiskBytes}
-		}
-		ask.MadeOn = restoreRequirements(box, ask.MadeOn)
-		if r, ok := mg.cluster.Records.Replica(box.ID); ok && r.Generation == box.Generation && r.MadeOn != nil {
-			ask.MadeOn = r.MadeOn // the node may have changed since the pause
-		}
-	}
-	ask.MadeOn = ask.MadeOn.WithGPUs(box.Resources)
-	if err := mg.volumes.RestrictMove(ctx, box, &ask); err != nil {
-		return ask, tiedIfConflict(err)
-	}
-	switch t, err := mg.templates.Records.Template(ctx, string(box.TemplateID)); {
-	case err == nil:
-		if err := cluster.TemplateConstraints(&ask, t); err != nil {
-			return ask, err
-		}
-	case !errors.Is(err, errdefs.ErrNotFound): // a sandbox outlives its template, and then has no template constraints
-		return ask, fmt.Errorf("read the template of sandbox %s: %w", box.ID, err)
-	}
-	err := cluster.ReadConstraints(&ask, box.Metadata)
-	return ask, err
 }
 
 func errNoTarget(box *types.Sandbox, ask *scheduler.Request, d *scheduler.Decision) error {

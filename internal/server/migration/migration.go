@@ -16,6 +16,7 @@ import (
 	"context"
 	"sync"
 
+	"github.com/cloister-dev/cloister/internal/server/admission"
 	"github.com/cloister-dev/cloister/internal/server/cluster"
 	"github.com/cloister-dev/cloister/internal/server/sandboxes"
 	"github.com/cloister-dev/cloister/internal/server/templates"
@@ -28,15 +29,13 @@ type Migrator struct {
 	templates   *templates.Manager
 	sandboxes   *sandboxes.Manager
 	volumes     *volumes.Manager
+	admission   *admission.Controller
 	Replication *Replication
 }
 
-// New returns a Migrator for a cluster, and lets ctl use it.
-func New(cl *cluster.Cluster, cat *templates.Manager, ctl *sandboxes.Manager, vols *volumes.Manager) *Migrator {
-	mg := &Migrator{cluster: cl, templates: cat, sandboxes: ctl, volumes: vols, Replication: newCopies()}
-	ctl.MoveForResume, ctl.Requirements = mg.moveForResume, mg.moveRequest
-	ctl.MoveRecoverable = mg.moveRecoverable
-	return mg
+// New returns a Migrator for a cluster.
+func New(cl *cluster.Cluster, cat *templates.Manager, ctl *sandboxes.Manager, vols *volumes.Manager, admit *admission.Controller) *Migrator {
+	return &Migrator{cluster: cl, templates: cat, sandboxes: ctl, volumes: vols, admission: admit, Replication: newCopies()}
 }
 
 // Run runs the replication and reconcile loops until ctx is done.

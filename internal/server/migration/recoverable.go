@@ -33,17 +33,17 @@ func onArrival(r *types.Replica) *types.Sandbox {
 // planRecoverable returns the nodes that can take over a recoverable sandbox. only is the target, or empty for any.
 func (mg *Migrator) planRecoverable(ctx context.Context, box *types.Sandbox, only types.NodeID) ([]types.NodeID, error) {
 	paused := box.AtRecoveryPoint()
-	ask, err := mg.moveRequest(ctx, &paused, false)
+	ask, err := mg.admission.MoveNeeds(ctx, &paused, false)
 	if err != nil {
-		return nil, err
+		return nil, tiedIfConflict(err)
 	}
 	ask.Only = cmp.Or(only, ask.Only)
 	return mg.chooseTargets(box, &ask)
 }
 
-// moveRecoverable moves a recoverable sandbox, with the local volumes that nothing else has mounted. The caller holds its lock.
+// MoveRecoverable moves a recoverable sandbox, with the local volumes that nothing else has mounted. The caller holds its lock.
 // Errors: those of Move.
-func (mg *Migrator) moveRecoverable(ctx context.Context, box types.Sandbox, only types.NodeID) (types.Sandbox, error) {
+func (mg *Migrator) MoveRecoverable(ctx context.Context, box types.Sandbox, only types.NodeID) (types.Sandbox, error) {
 	if _, promoted := mg.cluster.Records.Replica(box.ID); promoted {
 		return box, errInProgress(box.ID)
 	}

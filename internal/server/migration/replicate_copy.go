@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/cloister-dev/cloister/internal/core/types"
+	"github.com/cloister-dev/cloister/internal/server/admission"
 )
 
 // replications plans the replication of paused sandboxes and of recovery points. The sandboxes of nodes that are leaving come first, the
@@ -98,20 +99,11 @@ func (p *copyPlan) nextHolder(box *types.Sandbox, home *nodeView, r types.Replic
 func (p *copyPlan) holderTest(box *types.Sandbox, home *nodeView, r types.Replica) func(*nodeView) bool {
 	made := r.MadeOn // the node may have changed since the pause
 	if made == nil {
-		made = restoreRequirements(box, home.compat)
+		made = admission.RestoreNeeds(box, home.compat)
 	}
 	bounds := p.constraints(box.TemplateID, box.Metadata)
 	return func(n *nodeView) bool {
 		return n.schedulable && n.id != box.NodeID && n.compat.CanRestore(made) && n.runs(box.Engine) && n.projects.Serves(box.Project) &&
 			bounds.Allows(n.labels, n.taints)
 	}
-}
-
-// restoreRequirements returns the requirements for restoring a sandbox that was paused on a node. Its files need the gVisor version that wrote them, or
-// a newer one.
-func restoreRequirements(box *types.Sandbox, on *types.Compatibility) *types.Compatibility {
-	if on != nil && box.PausedKind == types.CheckpointFiles {
-		on = on.ForBoot()
-	}
-	return on.For(box).WithGPUs(box.Resources)
 }

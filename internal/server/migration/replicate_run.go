@@ -17,6 +17,7 @@ import (
 	agentv1 "github.com/cloister-dev/cloister/internal/rpc/gen/agent/v1"
 	nodev1 "github.com/cloister-dev/cloister/internal/rpc/gen/node/v1"
 	"github.com/cloister-dev/cloister/internal/rpc/wire"
+	"github.com/cloister-dev/cloister/internal/server/admission"
 	"github.com/cloister-dev/cloister/internal/server/cluster"
 )
 
@@ -317,7 +318,7 @@ func (mg *Migrator) copyPaused(ctx context.Context, j Job) error {
 		MadeOn: j.replica.MadeOn, Where: cluster.HardConstraints(j.box.Metadata), Engine: j.box.Engine, Project: j.box.Project.String(),
 	}
 	if r.MadeOn == nil { // record it now, because the node may change later
-		r.MadeOn = restoreRequirements(&j.box, mg.cluster.Nodes.Compatibility(r.Home))
+		r.MadeOn = admission.RestoreNeeds(&j.box, mg.cluster.Nodes.Compatibility(r.Home))
 	}
 	publish := mg.publishReplicas
 	if j.box.RecoveryPoint.Exists() { // the job has the sandbox as if it were paused at that point

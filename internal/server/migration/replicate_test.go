@@ -8,6 +8,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/cloister-dev/cloister/internal/core/types"
+	"github.com/cloister-dev/cloister/internal/server/admission"
 	"github.com/cloister-dev/cloister/internal/server/cluster"
 )
 
@@ -222,7 +223,7 @@ func TestReplicasAgeAcrossRegistrations(t *testing.T) {
 
 func TestPausedFilesDoNotGoToAnOlderGVisor(t *testing.T) {
 	updated := compatibilityOf("amd64", "v0.0.0-20260915211658-a6f909f08a72")
-	made := restoreRequirements(&types.Sandbox{PausedKind: types.CheckpointFiles, EngineVersion: updated.EngineVersion}, updated)
+	made := admission.RestoreNeeds(&types.Sandbox{PausedKind: types.CheckpointFiles, EngineVersion: updated.EngineVersion}, updated)
 	if !updated.CanRestore(made) || compatibilityOf("amd64", types.FirstGVisor).CanRestore(made) {
 		t.Errorf("the files need %+v; want their own gVisor version or a newer one", made)
 	}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
+	"github.com/cloister-dev/cloister/internal/server/admission"
 	"github.com/cloister-dev/cloister/internal/server/cluster"
 	"github.com/cloister-dev/cloister/internal/server/scheduler"
 	"github.com/cloister-dev/cloister/internal/server/waitqueue"
@@ -71,9 +72,9 @@ func (mg *Migrator) groupRequests(ctx context.Context, g *Group, withLocal bool)
 		if err := mg.checkMovable(&g.Sandboxes[i]); err != nil {
 			return nil, err
 		}
-		ask, err := mg.moveRequest(ctx, &g.Sandboxes[i], false)
+		ask, err := mg.admission.MoveNeeds(ctx, &g.Sandboxes[i], false)
 		if err != nil {
-			return nil, err
+			return nil, tiedIfConflict(err)
 		}
 		ask.Only = cmp.Or(only, ask.Only)
 		asks = append(asks, ask)
@@ -107,17 +108,17 @@ func (mg *Migrator) groupTargets(g *Group, asks []scheduler.Request) (targets []
 }
 
 // ClaimRoom lets a group, or a single sandbox, wait for room on another node. It returns nil if something else prevents the move.
-func (mg *Migrator) ClaimRoom(ctx context.Context, g *Group, withLocal bool) *cluster.Claim {
+func (mg *Migrator) ClaimRoom(ctx context.Context, g *Group, withLocal bool) *admission.Claim {
 	asks, err := mg.groupRequests(ctx, g, withLocal)
 	if err != nil {
 		return nil
 	}
-	return mg.cluster.Claim(ctx, cluster.ClaimRequest{Rank: waitqueue.Move, From: g.Node, Asks: asks})
+	return mg.admission.Claim(ctx, admission.ClaimRequest{Rank: waitqueue.Move, From: g.Node, Needs: asks})
 }
 
 // reserveGroup returns the targets of a group, and its room on the first. It uses the rooms of a claim if they cover the group, and otherwise
 // releases them.
-func (mg *Migrator) reserveGroup(ctx context.Context, g *Group, withLocal bool, rooms cluster.Rooms) ([]types.NodeID, cluster.Rooms, error) {
+func (mg *Migrator) reserveGroup(ctx context.Context, g *Group, withLocal bool, rooms cluster.Reservations) ([]types.NodeID, cluster.Reservations, error) {
 	asks, err := mg.groupRequests(ctx, g, withLocal)
 	if err != nil {
 		return nil, nil, err
@@ -140,7 +141,7 @@ func (mg *Migrator) reserveGroup(ctx context.Context, g *Group, withLocal bool, 
 // sandboxes, and resumes them afterward on whichever node has the volumes. They are interrupted meanwhile, so a failure only
 // delays that. claimed is from ClaimRoom, or nil.
 // Errors: those of Move.
-func (mg *Migrator) MoveGroup(ctx context.Context, g *Group, withLocal bool, claimed cluster.Rooms) error {
+func (mg *Migrator) MoveGroup(ctx context.Context, g *Group, withLocal bool, claimed cluster.Reservations) error {
 	targets, rooms, err := mg.reserveGroup(ctx, g, withLocal, claimed)
 	if err != nil {
 		return err
@@ -161,7 +162,7 @@ func (mg *Migrator) MoveGroup(ctx context.Context, g *Group, withLocal bool, cla
 }
 
 // moveGroup holds the sandboxes' locks, so that resumes wait. It adds the sandboxes that it pauses to interrupted.
-func (mg *Migrator) moveGroup(ctx context.Context, g *Group, targets []types.NodeID, rooms cluster.Rooms, interrupted map[types.SandboxID]bool) (err error) {
+func (mg *Migrator) moveGroup(ctx context.Context, g *Group, targets []types.NodeID, rooms cluster.Reservations, interrupted map[types.SandboxID]bool) (err error) {
 	for i := range g.Sandboxes {
 		id := g.Sandboxes[i].ID
 		release, ok := mg.cluster.Locks.Try(id)

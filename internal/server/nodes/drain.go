@@ -13,6 +13,7 @@ import (
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
+	"github.com/cloister-dev/cloister/internal/server/admission"
 	"github.com/cloister-dev/cloister/internal/server/cluster"
 	"github.com/cloister-dev/cloister/internal/server/migration"
 )
@@ -106,7 +107,7 @@ type drainState struct {
 	failed    map[types.SandboxID]failure
 	failedVMs map[types.VMID]failure
 	// claims has the moves that wait for room. That of a group has the ID of its first sandbox, and that of a VM has its own.
-	claims map[types.SandboxID]*cluster.Claim
+	claims map[types.SandboxID]*admission.Claim
 	// interrupted has the sandboxes that did not run after their move, each with its count of resumes then.
 	interrupted map[types.SandboxID]int64
 
@@ -144,7 +145,7 @@ func (d *drains) begin(node types.NodeID, started time.Time) bool {
 		old.interrupted = make(map[types.SandboxID]int64)
 		d.byNode[node] = old
 	}
-	old.running, old.claims = true, make(map[types.SandboxID]*cluster.Claim)
+	old.running, old.claims = true, make(map[types.SandboxID]*admission.Claim)
 	return true
 }
 
@@ -173,7 +174,7 @@ func (d *drains) inBackoff(node types.NodeID, id types.SandboxID, now time.Time)
 }
 
 // takeRoom is Claim.Take for the claim of a move. Room ends the move's backoff.
-func (d *drains) takeRoom(node types.NodeID, id types.SandboxID) (rooms cluster.Rooms, over bool) {
+func (d *drains) takeRoom(node types.NodeID, id types.SandboxID) (rooms cluster.Reservations, over bool) {
 	d.change(node, func(g *drainState) {
 		if rooms, over = g.claims[id].Take(); over {
 			delete(g.claims, id)
@@ -183,7 +184,7 @@ func (d *drains) takeRoom(node types.NodeID, id types.SandboxID) (rooms cluster.
 }
 
 // updateClaim returns the claim of a move that has ended with err. The move has one only while no node accepts it.
-func (d *drains) updateClaim(node types.NodeID, id types.SandboxID, err error, begin func() *cluster.Claim) (claim *cluster.Claim) {
+func (d *drains) updateClaim(node types.NodeID, id types.SandboxID, err error, begin func() *admission.Claim) (claim *admission.Claim) {
 	d.change(node, func(g *drainState) { claim = g.claims[id]; delete(g.claims, id) })
 	if !errors.Is(err, cluster.ErrNoTarget) || errors.Is(err, migration.ErrDisturbed) {
 		claim.Cancel()

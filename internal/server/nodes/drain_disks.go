@@ -7,13 +7,14 @@ import (
 	"time"
 
 	"github.com/cloister-dev/cloister/internal/core/types"
+	"github.com/cloister-dev/cloister/internal/server/admission"
 	"github.com/cloister-dev/cloister/internal/server/cluster"
 	"github.com/cloister-dev/cloister/internal/server/migration"
 )
 
 // drainGroup moves the sandboxes that share single-node volumes, with those volumes.
 func (ns *Manager) drainGroup(ctx context.Context, g *migration.Group, d types.NodeDrain, late bool) {
-	a, tried := ns.attemptMove(ctx, g, drainAttempt{drain: d, late: late}, func(rooms cluster.Rooms) error { return ns.migration.MoveGroup(ctx, g, d.All, rooms) })
+	a, tried := ns.attemptMove(ctx, g, drainAttempt{drain: d, late: late}, func(rooms cluster.Reservations) error { return ns.migration.MoveGroup(ctx, g, d.All, rooms) })
 	if !tried {
 		return
 	}
@@ -54,7 +55,7 @@ func (ns *Manager) drainVMs(ctx context.Context, node types.NodeID, d types.Node
 			}
 			err := ns.cluster.Demand.Record(ns.vms.MoveAway(ctx, &v, rooms.Of(0)))
 			rooms.Release()
-			ns.drains.updateClaim(node, types.SandboxID(v.ID), err, func() *cluster.Claim { return ns.vms.ClaimRoom(ctx, &v) })
+			ns.drains.updateClaim(node, types.SandboxID(v.ID), err, func() *admission.Claim { return ns.vms.ClaimRoom(ctx, &v) })
 			if err == nil {
 				ns.drains.change(node, func(g *drainState) { g.movedVMs++ })
 				continue

@@ -13,6 +13,7 @@ import (
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
+	"github.com/cloister-dev/cloister/internal/server/admission"
 	"github.com/cloister-dev/cloister/internal/server/cluster"
 	"github.com/cloister-dev/cloister/internal/server/migration"
 	"github.com/cloister-dev/cloister/internal/server/templates"
@@ -193,7 +194,7 @@ func (ns *Manager) drainOne(ctx context.Context, node types.NodeID, id types.San
 	box, _ := ns.cluster.Index.Get(id)
 	box.ID = id
 	g := &migration.Group{Node: node, Sandboxes: []types.Sandbox{box}}
-	a, tried := ns.attemptMove(ctx, g, drainAttempt{drain: d, late: late}, func(rooms cluster.Rooms) error {
+	a, tried := ns.attemptMove(ctx, g, drainAttempt{drain: d, late: late}, func(rooms cluster.Reservations) error {
 		_, err := ns.migration.MoveInto(ctx, id, rooms.Of(0))
 		return err
 	})
@@ -203,7 +204,7 @@ func (ns *Manager) drainOne(ctx context.Context, node types.NodeID, id types.San
 }
 
 // attemptMove calls move and completes a, unless the drain is canceled or the group is in backoff.
-func (ns *Manager) attemptMove(ctx context.Context, g *migration.Group, a drainAttempt, move func(cluster.Rooms) error) (_ drainAttempt, tried bool) {
+func (ns *Manager) attemptMove(ctx context.Context, g *migration.Group, a drainAttempt, move func(cluster.Reservations) error) (_ drainAttempt, tried bool) {
 	id := g.Sandboxes[0].ID
 	rooms, over := ns.drains.takeRoom(g.Node, id)
 	defer rooms.Release()
@@ -212,7 +213,7 @@ func (ns *Manager) attemptMove(ctx context.Context, g *migration.Group, a drainA
 		return a, false
 	}
 	a.err = ns.cluster.Demand.Record(move(rooms))
-	claim := ns.drains.updateClaim(g.Node, id, a.err, func() *cluster.Claim { return ns.migration.ClaimRoom(ctx, g, a.drain.All) })
+	claim := ns.drains.updateClaim(g.Node, id, a.err, func() *admission.Claim { return ns.migration.ClaimRoom(ctx, g, a.drain.All) })
 	a.queued = claim != nil && time.Since(claim.Since) < forceGrace && ns.cluster.Queue.Summary(types.Scope{}).ForCapacity > 0
 	return a, true
 }

@@ -59,7 +59,7 @@ func (ns *Manager) Register(ctx context.Context, req *nodev1.RegisterRequest) (*
 	}
 	ns.cluster.Log.LogAttrs(ctx, slog.LevelInfo, "node registered", cluster.NodeAttr(n.ID), slog.String("name", n.Name),
 		slog.String("version", n.Version), slog.Int64("epoch", epoch))
-	ns.sandboxes.OfferSweep(n.ID, req.GetCheckpointIds())
+	ns.sandboxes.Checkpoints.OfferSweep(n.ID, req.GetCheckpointIds())
 	ns.migration.Replication.Registered(n.ID, req.GetReplicaIds(), now)
 	ns.networks.Registered(n.ID)
 	ns.services.Register(req)

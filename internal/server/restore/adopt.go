@@ -25,7 +25,7 @@ func (m *Manager) Adopt(ctx context.Context, req AdoptRequest) error {
 	if types.VolumeID(req.ID).Valid() {
 		return m.adoptVolume(ctx, req)
 	}
-	snapshots, err := m.cfg.Sandboxes.UnrecordedSnapshots(ctx)
+	snapshots, err := m.cfg.Sandboxes.Checkpoints.UnrecordedSnapshots(ctx)
 	replicas, replicaErr := m.cfg.Migration.UnrecordedReplicas(ctx)
 	_, silent := m.nodes()
 	switch err = errors.Join(err, replicaErr); {
@@ -86,7 +86,7 @@ func (m *Manager) adoptSnapshot(ctx context.Context, node types.NodeID, req Adop
 	if req.Name == "" {
 		return errdefs.Invalidf("nodes do not store the names of snapshots: specify one")
 	}
-	point, err := m.cfg.Sandboxes.DescribeCheckpoint(ctx, node, req.ID)
+	point, err := m.cfg.Sandboxes.Checkpoints.Describe(ctx, node, req.ID)
 	if err != nil {
 		return err
 	}
@@ -94,5 +94,5 @@ func (m *Manager) adoptSnapshot(ctx context.Context, node types.NodeID, req Adop
 	if err != nil {
 		return err
 	}
-	return m.cfg.Sandboxes.AdoptSnapshot(types.InProject(ctx, p), node, point, req.Name)
+	return m.cfg.Sandboxes.Checkpoints.AdoptSnapshot(types.InProject(ctx, p), node, point, req.Name)
 }

@@ -193,6 +193,6 @@ func (m *Manager) Finish(ctx context.Context, force bool) error {
 	}
 	m.cfg.Cluster.Restoring.Store(false)
 	m.cfg.Cluster.Emit(ctx, cluster.Event{Type: "restore_finished", Message: "the restore is finished"})
-	m.cfg.Sandboxes.SweepAll(ctx)
+	m.cfg.Sandboxes.Checkpoints.SweepAll(ctx)
 	return nil
 }

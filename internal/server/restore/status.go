@@ -83,7 +83,7 @@ func (m *Manager) atRisk(ctx context.Context) ([]Difference, error) {
 	for _, id := range silent {
 		add("node", string(id), id, fmt.Sprintf("has not reconnected: wait for it, or run `cloister node rm --force %s` if it is lost", id))
 	}
-	snapshots, err := m.cfg.Sandboxes.UnrecordedSnapshots(ctx)
+	snapshots, err := m.cfg.Sandboxes.Checkpoints.UnrecordedSnapshots(ctx)
 	for id, node := range snapshots {
 		add("snapshot", id, node, m.describeSnapshot(ctx, node, id)+" will be deleted: keep it with `cloister restore adopt ID NAME`")
 	}
@@ -119,7 +119,7 @@ func (m *Manager) moved() (out []Difference) {
 
 // describeSnapshot returns what a node knows about a snapshot.
 func (m *Manager) describeSnapshot(ctx context.Context, node types.NodeID, id string) string {
-	point, err := m.cfg.Sandboxes.DescribeCheckpoint(ctx, node, id)
+	point, err := m.cfg.Sandboxes.Checkpoints.Describe(ctx, node, id)
 	if err != nil {
 		return "this snapshot" // Adopt reports the error
 	}

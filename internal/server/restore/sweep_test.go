@@ -63,7 +63,7 @@ func TestSweepSparesUnrecordedResult(t *testing.T) {
 		_, b, err := f.Templates.BuildTemplate(t.Context(), templates.BuildSpec{Name: "new", Recipe: servertest.RecipeFrom("a")})
 		f.check(err)
 		f.a.FinishBuild(b.ID, "sha256:1", "")
-		f.Sandboxes.SweepAll(t.Context())
+		f.Sandboxes.Checkpoints.SweepAll(t.Context())
 		f.wantImages("sha256:1")
 	})
 }

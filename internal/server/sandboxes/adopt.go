@@ -18,7 +18,7 @@ import (
 )
 
 // UnrecordedSnapshots maps each snapshot without a record to a connected node that has it.
-func (c *Manager) UnrecordedSnapshots(ctx context.Context) (map[string]types.NodeID, error) {
+func (c *Checkpoints) UnrecordedSnapshots(ctx context.Context) (map[string]types.NodeID, error) {
 	holders := map[string]types.NodeID{}
 	for _, n := range c.cluster.Nodes.List(time.Now()) {
 		if c.cluster.Nodes.IsReporting(n.ID) {
@@ -37,7 +37,7 @@ func (c *Manager) UnrecordedSnapshots(ctx context.Context) (map[string]types.Nod
 
 // AdoptSnapshot creates the record of a node's unrecorded snapshot, in the request's project. Errors: ErrInvalid, ErrConflict if the name
 // is taken.
-func (c *Manager) AdoptSnapshot(ctx context.Context, node types.NodeID, point *agentv1.Checkpoint, ref string) error {
+func (c *Checkpoints) AdoptSnapshot(ctx context.Context, node types.NodeID, point *agentv1.Checkpoint, ref string) error {
 	name, err := templates.ParseName(ref)
 	if err != nil {
 		return err
@@ -69,8 +69,8 @@ func (c *Manager) AdoptSnapshot(ctx context.Context, node types.NodeID, point *a
 	return nil
 }
 
-// DescribeCheckpoint returns a checkpoint that a node has. Fetch transfers nothing in that case.
-func (c *Manager) DescribeCheckpoint(ctx context.Context, node types.NodeID, id string) (*agentv1.Checkpoint, error) {
+// Describe returns a checkpoint that a node has. Fetch transfers nothing in that case.
+func (c *Checkpoints) Describe(ctx context.Context, node types.NodeID, id string) (*agentv1.Checkpoint, error) {
 	agent, err := c.cluster.Agent(node)
 	if err != nil {
 		return nil, err

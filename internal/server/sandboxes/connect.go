@@ -12,8 +12,8 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/types"
 	agentv1 "github.com/cloister-dev/cloister/internal/rpc/gen/agent/v1"
 	"github.com/cloister-dev/cloister/internal/rpc/wire"
+	"github.com/cloister-dev/cloister/internal/server/admission"
 	"github.com/cloister-dev/cloister/internal/server/cluster"
-	"github.com/cloister-dev/cloister/internal/server/quota"
 )
 
 // ConnectRequest has the options of Connect and Resume.
@@ -28,8 +28,8 @@ type ConnectRequest struct {
 	AllowDamaged bool
 	// interrupted resumes only an interrupted sandbox, with the time that it had left.
 	interrupted bool
-	// room is what the queue has reserved, if anything.
-	room *cluster.Reservation
+	// capacity is what the queue has reserved, if anything.
+	capacity *cluster.Reservation
 }
 
 // Connect returns a running sandbox, resuming it if necessary. It only ever extends the timeout of one that is already running. It waits
@@ -81,46 +81,56 @@ func (c *Manager) Resume(ctx context.Context, id types.SandboxID, req ConnectReq
 }
 
 func (c *Manager) holdFor(ctx context.Context, id types.SandboxID, req ConnectRequest) (cluster.Handle, error) {
-	if req.Timeout != wire.Never {
-		if err := c.cluster.Limits.CheckTimeout(req.Timeout, 0); err != nil {
-			return cluster.Handle{}, err
-		}
-	}
-	h, err := c.cluster.Resolve(ctx, id)
-	if err != nil {
+	if err := c.checkTimeout(req.Timeout, 0); err != nil {
 		return cluster.Handle{}, err
 	}
-	if h.Sandbox.State != types.StateRunning && req.Timeout != wire.Never {
-		return h, c.cluster.Limits.CheckTimeout(req.Timeout, time.Second)
+	h, err := c.cluster.Resolve(ctx, id)
+	if err != nil || h.Sandbox.State == types.StateRunning {
+		return h, err
 	}
-	return h, nil
+	return h, c.checkTimeout(req.Timeout, time.Second)
 }
 
 // maxResumeMoves limits the moves of one resume. Other requests can fill the target during a move.
 const maxResumeMoves = 8
 
-// resume resumes a sandbox, and waits for room if it may.
+// resume resumes a sandbox, and waits for capacity if it may.
 func (c *Manager) resume(ctx context.Context, h cluster.Handle, req ConnectRequest) (box types.Sandbox, resumed bool, err error) {
 	if req.interrupted { // its caller retries
 		return c.resumeNow(ctx, h, req)
 	}
-	box, err = c.rerunInTurn(ctx, rerun{box: &h.Sandbox, moves: true}, c.resolving(ctx, h, func(h cluster.Handle, held *room) (types.Sandbox, error) {
-		req.room = held.node
+	box, err = c.admitResume(ctx, h, admission.Resume{Moves: true}, func(h cluster.Handle, t *admission.Ticket) (types.Sandbox, error) {
+		req.capacity = t.Capacity
 		box, resumed, err = c.resumeNow(ctx, h, req)
 		return box, err
-	}))
+	})
 	return box, resumed, err
 }
 
-// resumeNow resumes a sandbox where it has room. Without a reservation, that is its node or, if that is full, another.
+// admitResume is AdmitResume for the sandbox of h. It resolves the sandbox again after a wait.
+func (c *Manager) admitResume(ctx context.Context, h cluster.Handle, r admission.Resume, attempt func(cluster.Handle, *admission.Ticket) (types.Sandbox, error)) (types.Sandbox, error) {
+	r.Sandbox = &h.Sandbox
+	return c.admission.AdmitResume(ctx, r, func(t *admission.Ticket) (types.Sandbox, error) {
+		if !t.Queued {
+			return attempt(h, t)
+		}
+		current, err := c.cluster.Resolve(ctx, h.Sandbox.ID)
+		if err != nil {
+			return types.Sandbox{}, err
+		}
+		return attempt(current, t)
+	})
+}
+
+// resumeNow resumes a sandbox where it has capacity. Without a reservation, that is its node or, if that is full, another.
 func (c *Manager) resumeNow(ctx context.Context, h cluster.Handle, req ConnectRequest) (box types.Sandbox, resumed bool, err error) {
 	ctx, cancel := context.WithTimeout(ctx, h.Sandbox.Resources.SaveTimeout(c.cluster.Limits.CreateDeadline))
 	defer cancel()
 	if err := c.checkDamage(&h.Sandbox); err != nil && !req.AllowDamaged {
 		return types.Sandbox{}, false, err
 	}
-	if req.room.Covers(h.Sandbox.Resources) && req.room.Node() != h.Sandbox.NodeID {
-		if err := c.MoveForResume(ctx, h.Sandbox.ID, h.Sandbox.NodeID, req.room); err != nil {
+	if req.capacity.Covers(h.Sandbox.Resources) && req.capacity.Node() != h.Sandbox.NodeID {
+		if err := c.Mover.MoveForResume(ctx, h.Sandbox.ID, h.Sandbox.NodeID, req.capacity); err != nil {
 			return types.Sandbox{}, false, err
 		}
 	}
@@ -131,8 +141,8 @@ func (c *Manager) resumeNow(ctx context.Context, h cluster.Handle, req ConnectRe
 	}
 	for moves := 0; ; moves++ {
 		box, resumed, err = c.resumeInPlace(ctx, &h, req)
-		automatic := req.interrupted || h.Sandbox.AwaitsMemory() // these are retried until the node has room
-		if !lacksCapacity(err) || automatic || moves == maxResumeMoves || c.MoveForResume(ctx, h.Sandbox.ID, h.Sandbox.NodeID, nil) != nil {
+		automatic := req.interrupted || h.Sandbox.AwaitsMemory() // these are retried until the node has capacity
+		if !admission.LacksCapacity(err) || automatic || moves == maxResumeMoves || c.Mover.MoveForResume(ctx, h.Sandbox.ID, h.Sandbox.NodeID, nil) != nil {
 			return box, resumed, err
 		}
 	}
@@ -156,16 +166,10 @@ func (c *Manager) resumeInPlace(ctx context.Context, h *cluster.Handle, req Conn
 	if err := c.checkGuestStart(&h.Sandbox); err != nil && h.Sandbox.State == types.StatePaused {
 		return types.Sandbox{}, false, err
 	}
-	if err := c.volumes.CheckResume(&h.Sandbox); err != nil {
+	if err := c.prepareNewGuest(ctx, h); err != nil {
 		return types.Sandbox{}, false, err
 	}
-	if err := c.volumes.AttachForResume(ctx, &h.Sandbox); err != nil {
-		return types.Sandbox{}, false, err
-	}
-	if err := c.narrowPaused(ctx, h); err != nil {
-		return types.Sandbox{}, false, err
-	}
-	box, err = c.cluster.WithQuota(ctx, resumeQuota(h), func() (types.Sandbox, error) {
+	box, err = c.admission.WithQuota(ctx, &h.Sandbox, h.Sandbox.Resources, func() (types.Sandbox, error) {
 		var now types.Sandbox
 		now, resumed, err = c.resumeLocked(ctx, *h, req, permitted)
 		return now, err
@@ -181,7 +185,7 @@ func (c *Manager) joinVolumes(ctx context.Context, box *types.Sandbox) error {
 	if v, ok := c.volumes.Anchor(box); (!ok || v.Node == box.NodeID) && !c.volumes.Stranded(ctx, box) {
 		return nil
 	}
-	return c.MoveForResume(ctx, box.ID, box.NodeID, nil)
+	return c.Mover.MoveForResume(ctx, box.ID, box.NodeID, nil)
 }
 
 // leaveFullDisk moves a paused sandbox off a node that lacks disk space. After a failure, enough time remains to resume it on that node.
@@ -191,40 +195,35 @@ func (c *Manager) leaveFullDisk(ctx context.Context, box *types.Sandbox) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, c.cluster.Limits.CreateDeadline/2)
 	defer cancel()
-	if err := c.MoveForResume(ctx, box.ID, box.NodeID, nil); err != nil {
+	if err := c.Mover.MoveForResume(ctx, box.ID, box.NodeID, nil); err != nil {
 		c.cluster.Log.LogAttrs(ctx, slog.LevelWarn, "sandbox resumes on a full disk", slog.String("sandbox_id", string(box.ID)), cluster.ErrAttr(err))
 	}
-}
-
-// resumeQuota returns the quota request for running an existing sandbox.
-func resumeQuota(h *cluster.Handle) quota.Request {
-	return quota.Request{Project: h.Sandbox.Project, User: h.Sandbox.Metadata[types.KeyUser], Size: h.Sandbox.Resources, Sandbox: h.Sandbox.ID}
 }
 
 // resumeLocked sends the resume to the node. The caller holds the sandbox's lock.
 func (c *Manager) resumeLocked(ctx context.Context, h cluster.Handle, req ConnectRequest, permitted bool) (types.Sandbox, bool, error) {
 	id, node := h.Sandbox.ID, h.Sandbox.NodeID
 	defer c.cluster.MarkTransient(h, types.StatePaused, types.StateResuming)()
-	room := c.cluster.Nodes.NewReservation()
+	capacity := c.cluster.Nodes.NewReservation()
 	switch {
 	case h.Sandbox.State != types.StatePaused:
-	case req.room.Covers(h.Sandbox.Resources) && req.room.Node() == node:
-		room = req.room
+	case req.capacity.Covers(h.Sandbox.Resources) && req.capacity.Node() == node:
+		capacity = req.capacity
 	case h.Sandbox.Interrupted: // the node's load includes it
-		room = c.cluster.Nodes.Reserve(node, types.Resources{}, false)
+		capacity = c.cluster.Nodes.Reserve(node, types.Resources{}, false)
 	default: // a resume uses capacity, like a create
-		room = c.cluster.Nodes.Reserve(node, h.Sandbox.Resources, true)
+		capacity = c.cluster.Nodes.Reserve(node, h.Sandbox.Resources, true)
 	}
 	var resp *agentv1.ResumeResponse
 	err := c.cluster.Command(ctx, &h, func(ctx context.Context) (err error) {
 		resp, err = h.Agent.Resume(ctx, &agentv1.ResumeRequest{
 			Id: string(id), Timeout: wire.TimeoutToWire(req.Timeout), ExtendOnly: true, Cold: req.Cold, AutoPause: req.AutoPause,
-			Permitted: permitted, Interrupted: req.interrupted, AllowDamaged: req.AllowDamaged, Reservation: room.ID(),
+			Permitted: permitted, Interrupted: req.interrupted, AllowDamaged: req.AllowDamaged, Reservation: capacity.ID(),
 		})
 		return err
 	})
 	c.cluster.Nodes.UpdateLoad(node, resp.GetLoad())
-	room.Release(nil)
+	capacity.Release(nil)
 	if errors.Is(err, errdefs.ErrNotFound) {
 		return types.Sandbox{}, false, cluster.NotFound(id)
 	}

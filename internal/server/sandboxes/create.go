@@ -11,10 +11,10 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/adapters"
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
-	"github.com/cloister-dev/cloister/internal/image/imagename"
 	"github.com/cloister-dev/cloister/internal/image/recipe"
 	agentv1 "github.com/cloister-dev/cloister/internal/rpc/gen/agent/v1"
 	"github.com/cloister-dev/cloister/internal/rpc/wire"
+	"github.com/cloister-dev/cloister/internal/server/admission"
 	"github.com/cloister-dev/cloister/internal/server/cluster"
 	"github.com/cloister-dev/cloister/internal/server/imagecache"
 	"github.com/cloister-dev/cloister/internal/server/injection"
@@ -65,10 +65,13 @@ type CreateRequest struct {
 	Seat string `json:"-"`
 	// CheckpointEvery is the interval between recovery points if neither the metadata, the template nor the project has one.
 	CheckpointEvery string `json:"-"`
-	// MaxWait limits the wait for room, unless it is zero.
+	// MaxWait limits the create-wait of the metadata or the project, unless it is zero.
 	MaxWait time.Duration `json:"-"`
 	// Puller is the caller, for a template that is an image name.
 	Puller imagecache.Caller `json:"-"`
+
+	// options is set by parseMetadata.
+	options options
 }
 
 // Create starts a sandbox on the best node that accepts it, and returns it running.
@@ -83,65 +86,73 @@ func (c *Manager) Create(ctx context.Context, req CreateRequest) (types.Sandbox,
 	return box, c.cluster.Demand.Record(err)
 }
 
+// create validates a request, and repeats it after the restart of a node that it may need.
 func (c *Manager) create(ctx context.Context, req *CreateRequest) (types.Sandbox, error) {
-	wait, specified, err := c.waitOf(ctx, req)
-	if err == nil && req.IdempotencyKey == "" {
-		err = c.abandonAttempts(ctx)
-	}
+	wait, err := c.accept(ctx, req)
 	if err != nil {
 		return types.Sandbox{}, err
 	}
-	for restarts := time.Now().Add(c.cluster.Limits.CreateDeadline); ; {
+	if err := c.validate(req); err != nil {
+		return c.keys.reject(ctx, req, err)
+	}
+	for deadline := time.Now().Add(c.cluster.Limits.CreateDeadline); ; {
+		var box types.Sandbox
 		began := time.Now()
-		o, err := c.prepare(ctx, req)
-		box, err := c.createPrepared(ctx, req, &o, wait, err)
-		if !specified && c.isFull(&o, err) {
-			wait = defaultWait
-			box, err = afterDefaultWait(c.createInTurn(ctx, req, &o, wait))
+		spec, err := c.prepare(ctx, req)
+		if err == nil {
+			box, err = c.admit(ctx, req, &spec, wait)
+		} else {
+			box, err = c.keys.reject(ctx, req, err)
 		}
-		if wait > 0 && isRefusal(err) || !c.awaitRestartFor(ctx, &o, began, restarts, err) {
+		if err == nil || spec.queued && admission.IsRefusal(err) {
+			return box, err
+		}
+		limited, cancel := context.WithDeadline(ctx, deadline)
+		restarted := c.cluster.AwaitRestartFor(limited, spec.needs, began, err)
+		if cancel(); !restarted {
 			return box, err
 		}
 	}
 }
 
-// awaitRestartFor is Cluster.AwaitRestartFor with a deadline.
-func (c *Manager) awaitRestartFor(ctx context.Context, o *createSpec, began, deadline time.Time, err error) bool {
-	if err == nil {
-		return false
+// accept relates a request to its earlier attempts, and returns how long it may wait. Errors: ErrInvalid, ErrUnavailable.
+func (c *Manager) accept(ctx context.Context, req *CreateRequest) (admission.Wait, error) {
+	project := types.ScopeOf(ctx).Project()
+	wait, err := c.admission.WaitOf(project, req.Metadata)
+	if err = cmp.Or(err, req.scopeKey(project)); err == nil && req.IdempotencyKey == "" {
+		err = c.abandonAttempts(ctx)
 	}
-	ctx, cancel := context.WithDeadline(ctx, deadline)
-	defer cancel()
-	return c.cluster.AwaitRestartFor(ctx, o.request, began, err)
+	switch {
+	case err != nil, req.Seat != "" || req.Reserve != "": // a workshop shows the refusal to its participant
+		return admission.Wait{}, err
+	case wait.Default:
+		return wait, nil
+	case wait.Limit > 0 && c.keys.isKnown(ctx, req.IdempotencyKey): // its sandbox may already use the capacity
+		return admission.Wait{}, nil
+	}
+	return admission.Wait{Limit: min(wait.Limit, cmp.Or(req.MaxWait, wait.Limit))}, nil
 }
 
-// createPrepared creates a sandbox, in turn if it may wait. o and invalid are the results of prepare.
-func (c *Manager) createPrepared(ctx context.Context, req *CreateRequest, o *createSpec, wait time.Duration, invalid error) (types.Sandbox, error) {
-	if wait > 0 && invalid == nil {
-		return c.createInTurn(ctx, req, o, wait)
-	}
-	return c.attempt(ctx, *req, o, c.newRoom(), invalid)
-}
-
-// createSpec is a validated create, ready for the scheduler and the node.
+// createSpec is a prepared create, ready for the scheduler and the node.
 type createSpec struct {
-	request scheduler.Request
-	msg     *agentv1.CreateRequest
-	// template and build identify the sandbox's source.
-	template   types.TemplateID
+	needs scheduler.Request
+	msg   *agentv1.CreateRequest
+	// build is the ID of the sandbox's source.
 	build      string
 	imageBytes int64
 	// volumes are reserved for the sandbox until the outcome is known.
 	volumes   volumes.Reservation
 	injection injection.Spec
 	quota     quota.Request
-	// room is set by attempt.
-	room *room
+	// queued is set when the request enters the queue.
+	queued bool
+	// pin is nil without an idempotency key.
+	pin *pinned
 }
 
-// prepare validates a request and resolves its template and volumes.
+// prepare resolves the template, the outbound rules and the volumes of a validated request.
 func (c *Manager) prepare(ctx context.Context, req *CreateRequest) (createSpec, error) {
-	if err := errors.Join(c.validate(req), c.networks.Check(ctx, req.Metadata)); err != nil {
+	if err := c.networks.Check(ctx, req.Metadata); err != nil {
 		return createSpec{}, err
 	}
 	template, build, err := c.resolveTemplate(ctx, req)
@@ -152,26 +163,23 @@ func (c *Manager) prepare(ctx context.Context, req *CreateRequest) (createSpec, 
 	if err != nil {
 		return createSpec{}, err
 	}
-	resolved := *req // the idempotency key covers the original
-	if resolved.Volumes, err = volumes.WithMetadata(req.Volumes, req.Metadata); err != nil {
-		return createSpec{}, err
-	}
+	project, resolved := types.ScopeOf(ctx).Project(), *req // the idempotency key covers the original
 	if resolved.Egress, err = initialRules(ctx, c.cluster, req, &template, &build); err != nil {
 		return createSpec{}, err
 	}
-	resolved.Metadata = withInterval(req.Metadata, cmp.Or(template.CheckpointEvery, c.cluster.Defaults.Of(types.ScopeOf(ctx).Project()).CheckpointEvery, req.CheckpointEvery))
+	resolved.Metadata = withInterval(req.Metadata, cmp.Or(template.CheckpointEvery, c.cluster.Defaults.Of(project).CheckpointEvery, req.CheckpointEvery))
 	resolved.Env = withPaths(req, &build.Guest)
 	resolved.Egress = inject.Apply(resolved.Egress, req.AllowInternet)
-	msg, err := c.createMessage(types.ScopeOf(ctx).Project(), template, build, resolved)
+	msg, err := c.createMessage(project, template, build, resolved)
 	if err != nil {
 		return createSpec{}, err
 	}
-	msg.Metadata = c.withCommandText(types.ScopeOf(ctx).Project(), types.StampOwner(ctx, msg.GetMetadata()))
-	ask, err := schedulingRequest(template, build, msg)
-	if err = cmp.Or(err, c.checkGPUs(&ask)); err != nil {
+	c.stamp(ctx, msg)
+	needs, err := schedulingRequest(template, build, msg, req.options.constraints)
+	if err = cmp.Or(err, c.checkGPUs(&needs)); err != nil {
 		return createSpec{}, err
 	}
-	vols, err := c.volumes.Reserve(ctx, resolved.Volumes)
+	vols, err := c.volumes.Reserve(ctx, req.options.mounts)
 	if err != nil {
 		return createSpec{}, err
 	}
@@ -179,10 +187,29 @@ func (c *Manager) prepare(ctx context.Context, req *CreateRequest) (createSpec, 
 		vols.Release(err)
 		return createSpec{}, err
 	}
-	ask.Only, msg.Volumes = vols.Node, wire.MountsToWire(vols.Mounts)
-	place := createQuota(msg)
-	place.Reserve = req.Reserve
-	return createSpec{quota: place, request: ask, msg: msg, template: template.ID, build: build.ID, imageBytes: build.ImageBytes, volumes: *vols, injection: inject}, nil
+	needs.Only, msg.Volumes = vols.Node, wire.MountsToWire(vols.Mounts)
+	return createSpec{quota: createQuota(msg, req.Reserve), needs: needs, msg: msg, build: build.ID, imageBytes: build.ImageBytes, volumes: *vols, injection: inject}, nil
+}
+
+// admit starts a prepared sandbox once it is admitted. A request in the queue does not reserve its volumes, and is prepared again for each
+// attempt, because the template, the ceiling or a secret may have changed.
+func (c *Manager) admit(ctx context.Context, req *CreateRequest, spec *createSpec, wait admission.Wait) (types.Sandbox, error) {
+	return c.admission.AdmitCreate(ctx, admission.Create{
+		Quota: spec.quota, Needs: &spec.needs, Template: types.TemplateID(spec.msg.GetTemplateId()), Wait: wait,
+		OnQueue: func() { spec.queued = true; spec.volumes.Release(nil) },
+	}, func(t *admission.Ticket) (types.Sandbox, error) {
+		if !t.Queued {
+			return c.attempt(ctx, req, spec, t)
+		}
+		current, err := c.prepare(ctx, req)
+		if current.quota != spec.quota {
+			t.Release()
+		}
+		if err != nil {
+			return c.keys.reject(ctx, req, err)
+		}
+		return c.attempt(ctx, req, &current, t)
+	})
 }
 
 // withPaths returns the variables of a request, with the one for relative paths if its client needs that.
@@ -196,7 +223,7 @@ func withPaths(req *CreateRequest, g *types.GuestSettings) map[string]string {
 }
 
 func (c *Manager) resolveTemplate(ctx context.Context, req *CreateRequest) (types.Template, types.Build, error) {
-	if imagename.Has(req.Template) {
+	if req.options.isImage {
 		return c.resolveImage(ctx, req)
 	}
 	return c.templates.ResolveOrInstall(ctx, req.Template)
@@ -213,22 +240,15 @@ func (c *Manager) checkGPUs(ask *scheduler.Request) error {
 	return c.cluster.Quotas.CheckGrant(ask.Project)
 }
 
-// createQuota returns the quota request for a new sandbox.
-func createQuota(msg *agentv1.CreateRequest) quota.Request {
+// createQuota returns the quota request for a new sandbox. reserve names the quota that was set aside for it, if any.
+func createQuota(msg *agentv1.CreateRequest, reserve string) quota.Request {
 	return quota.Request{
-		Project: types.Project(msg.GetProject()), User: msg.GetMetadata()[types.KeyUser], Size: wire.ResourcesFromWire(msg.GetResources()), Key: msg.GetIdempotencyKey(),
+		Project: types.Project(msg.GetProject()), User: msg.GetMetadata()[types.KeyUser], Size: wire.ResourcesFromWire(msg.GetResources()), Key: msg.GetIdempotencyKey(), Reserve: reserve,
 	}
 }
 
-// recordPlacement updates the sticky key and template popularity after a create.
-func (c *Manager) recordPlacement(o *createSpec, box *types.Sandbox) {
-	c.cluster.Nodes.SetSticky(o.request.Key, box.NodeID)
-	c.templates.Popular.Used(o.build, box.StartedAt)
-}
-
 // schedulingRequest returns the scheduling request for a create. It asks for the build's checkpoint if there is one, and otherwise its image.
-// Errors: ErrInvalid for malformed scheduling metadata.
-func schedulingRequest(t types.Template, b types.Build, msg *agentv1.CreateRequest) (scheduler.Request, error) {
+func schedulingRequest(t types.Template, b types.Build, msg *agentv1.CreateRequest, own cluster.Constraints) (scheduler.Request, error) {
 	req := scheduler.Request{Project: types.Project(msg.GetProject()), Resources: wire.ResourcesFromWire(msg.GetResources()), Image: b.ImageDigest, Key: string(t.ID)}
 	if b.Engine != types.Engine(msg.GetEngine()) || bootsForGPUs(&t, &b, req.Resources) { // it boots the image
 		b.Checkpoint, b.MadeOn = "", nil
@@ -248,9 +268,7 @@ func schedulingRequest(t types.Template, b types.Build, msg *agentv1.CreateReque
 	if err := cluster.TemplateConstraints(&req, t); err != nil {
 		return req, err
 	}
-	if err := cluster.ReadConstraints(&req, msg.GetMetadata()); err != nil {
-		return req, err
-	}
+	own.Apply(&req)
 	return req, placeEngine(&req, types.Engine(msg.GetEngine()))
 }
 
@@ -262,15 +280,13 @@ func withFeatures(needs *types.Compatibility, msg *agentv1.CreateRequest) *types
 	return needs
 }
 
-// validate applies the defaults and validates a request.
+// validate applies the defaults, parses the metadata and validates a request.
 func (c *Manager) validate(req *CreateRequest) error {
 	req.Template = cmp.Or(req.Template, templates.DefaultTemplate)
-	if req.Timeout != wire.Never {
-		if err := c.cluster.Limits.CheckTimeout(req.Timeout, time.Second); err != nil {
-			return err
-		}
+	if err := c.checkTimeout(req.Timeout, time.Second); err != nil {
+		return err
 	}
-	return errors.Join(cluster.CheckMetadata(req.Metadata), checkReservedKeys(req.Metadata), applyMetadata(req), checkInterval(req.Metadata), cluster.CheckEnv(req.Env), req.Ports.Check(), req.Egress.Check())
+	return errors.Join(cluster.CheckMetadata(req.Metadata), checkReservedKeys(req.Metadata), parseMetadata(req), cluster.CheckEnv(req.Env), req.Ports.Check(), req.Egress.Check())
 }
 
 func (c *Manager) createMessage(p types.Project, t types.Template, b types.Build, req CreateRequest) (*agentv1.CreateRequest, error) {
@@ -292,7 +308,7 @@ func (c *Manager) createMessage(p types.Project, t types.Template, b types.Build
 	}
 	msg := &agentv1.CreateRequest{
 		Project: string(p), Engine: string(engine), TemplateId: string(t.ID), TemplateName: templates.NameFor(t, req.Template), ImageDigest: b.ImageDigest,
-		Resources: wire.ResourcesToWire(want), Metadata: withSeat(req.Metadata, req.Seat), Env: req.Env, Timeout: wire.TimeoutToWire(req.Timeout),
+		Resources: wire.ResourcesToWire(want), Metadata: withValue(req.Metadata, types.KeySeat, req.Seat), Env: req.Env, Timeout: wire.TimeoutToWire(req.Timeout),
 		Secure: req.Secure || b.Secure, AllowInternet: req.AllowInternet && req.Egress == nil, IdempotencyKey: req.IdempotencyKey,
 		CustomSize: want != own, Guest: wire.GuestToWire(guestOf(&b, engine, req.Env, boots)), AutoPause: req.AutoPause,
 		AutoResume: req.AutoResume, IdleTimeout: req.IdleTimeout || t.IdleTimeout, Ports: wire.PortsToWire(req.Ports),

@@ -13,7 +13,6 @@ import (
 	agentv1 "github.com/cloister-dev/cloister/internal/rpc/gen/agent/v1"
 	"github.com/cloister-dev/cloister/internal/rpc/wire"
 	"github.com/cloister-dev/cloister/internal/server/cluster"
-	"github.com/cloister-dev/cloister/internal/server/injection"
 )
 
 // SetEgress replaces a running sandbox's outbound rules and its injection, and returns once its node enforces them. nil gives the sandbox
@@ -122,16 +121,6 @@ func (c *Manager) amendEgress(ctx context.Context, id types.SandboxID, change fu
 func (c *Manager) InjectionOf(box *types.Sandbox) types.Injection {
 	spec := c.injection.SpecOf(box)
 	return spec.Injection()
-}
-
-// bind gives a new sandbox its injection. If that fails, it kills the sandbox.
-func (c *Manager) bind(ctx context.Context, box *types.Sandbox, msg *agentv1.CreateRequest, spec *injection.Spec) error {
-	ctx = context.WithoutCancel(ctx) // the sandbox exists, whether or not the caller waits
-	err := c.injection.Bind(ctx, box, msg, spec)
-	if err != nil && c.cluster.IsHome(box.NodeID, box.ID) {
-		err = errors.Join(err, c.Kill(ctx, box.ID))
-	}
-	return err
 }
 
 func (c *Manager) sendEgress(ctx context.Context, id types.SandboxID, rules *types.EgressRules) (types.Sandbox, error) {

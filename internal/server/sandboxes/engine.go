@@ -15,7 +15,7 @@ import (
 // engineOf returns a new sandbox's engine: that of its snapshot, or else the first choice among the request, the template, the project and
 // the cluster. Errors: ErrInvalid, ErrUnsupported if the engine lacks a feature.
 func (c *Manager) engineOf(p types.Project, t *types.Template, b *types.Build, req *CreateRequest) (types.Engine, error) {
-	requested, snapshot := req.Metadata[types.KeyEngine], t.Kind == types.TemplateSnapshot && b.Checkpoint != ""
+	requested, snapshot := req.options.engine, t.Kind == types.TemplateSnapshot && b.Checkpoint != ""
 	chosen := cmp.Or(requested, t.EngineName())
 	if snapshot {
 		chosen = cmp.Or(requested, b.Engine.String())
@@ -29,7 +29,7 @@ func (c *Manager) engineOf(p types.Project, t *types.Template, b *types.Build, r
 	case foreign && chosen != "" && engine.SavesMemory(): // any other sandbox boots the image
 		return "", errdefs.Unsupportedf("template %q was saved by the engine %s and cannot be restored by %s; rebuild it with --engine %[3]s on nodes of this version, or choose %[2]s",
 			req.Template, b.Engine, engine)
-	case len(req.Volumes) > 0 && !engine.MountsVolumes():
+	case len(req.options.mounts) > 0 && !engine.MountsVolumes():
 		return "", errdefs.Unsupportedf("the engine %s does not support volumes; omit them, or choose the engine %s", engine, types.EngineGVisor)
 	}
 	return engine, nil

@@ -7,9 +7,7 @@ import (
 	"fmt"
 	"log/slog"
 	"maps"
-	"slices"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -19,11 +17,11 @@ import (
 	"github.com/cloister-dev/cloister/internal/lib/retry"
 	agentv1 "github.com/cloister-dev/cloister/internal/rpc/gen/agent/v1"
 	"github.com/cloister-dev/cloister/internal/rpc/wire"
+	"github.com/cloister-dev/cloister/internal/server/admission"
 	"github.com/cloister-dev/cloister/internal/server/cluster"
 	"github.com/cloister-dev/cloister/internal/server/injection"
 	"github.com/cloister-dev/cloister/internal/server/scheduler"
 	"github.com/cloister-dev/cloister/internal/server/templates"
-	"github.com/cloister-dev/cloister/internal/server/waitqueue"
 )
 
 // ForkRequest has the options of Fork.
@@ -74,17 +72,15 @@ func (c *Manager) Fork(ctx context.Context, id types.SandboxID, req ForkRequest)
 	if req.Count < 1 || req.Count > MaxForks {
 		return nil, errdefs.Invalidf("count %d: must be 1 to %d", req.Count, MaxForks)
 	}
-	if req.Timeout != wire.Never {
-		if err := c.cluster.Limits.CheckTimeout(req.Timeout, time.Second); err != nil {
-			return nil, err
-		}
+	if err := c.checkTimeout(req.Timeout, time.Second); err != nil {
+		return nil, err
 	}
 	ctx = cluster.WithArrival(ctx)
 	if err := c.abandonAttempts(ctx); err != nil {
 		return nil, err
 	}
 	for began := time.Now(); ; {
-		f := &forkSpec{began: began, timeout: req.Timeout}
+		f := &forkSpec{Forks: admission.Forks{Began: began}, timeout: req.Timeout}
 		forks, err := c.forkOnce(ctx, id, req, f)
 		if !errors.Is(err, errDisplaced) {
 			return forks, err
@@ -100,9 +96,9 @@ var errDisplaced = errors.New("the source's node is draining")
 
 // awaitDeparture waits until the source has left its node, or that node's drain or the forks' wait is over. It reports false if ctx is done.
 func (c *Manager) awaitDeparture(ctx context.Context, f *forkSpec) bool {
-	for home := f.source.NodeID; retry.Wait(ctx, departurePoll); {
-		box, _ := c.cluster.Index.Get(f.source.ID)
-		if box.NodeID != home || box.State.Ended() || !c.cluster.Nodes.IsDraining(home) || time.Now().After(f.waitUntil) {
+	for home := f.Source.NodeID; retry.Wait(ctx, departurePoll); {
+		box, _ := c.cluster.Index.Get(f.Source.ID)
+		if box.NodeID != home || box.State.Ended() || !c.cluster.Nodes.IsDraining(home) || f.Remaining() == 0 {
 			return true
 		}
 	}
@@ -132,20 +128,20 @@ func (c *Manager) forkOnce(ctx context.Context, id types.SandboxID, req ForkRequ
 	}
 	defer volumes.Release(nil)
 	caller := ctx
-	wait, specified := c.ownWait(&h.Sandbox)
-	f.source, f.waitUntil, f.waitsByDefault = &h.Sandbox, f.began.Add(wait), !specified
-	ctx, cancel := context.WithTimeout(ctx, max(time.Until(f.waitUntil), 0)+h.Sandbox.Resources.SaveTimeout(c.cluster.Limits.CreateDeadline))
+	f.Source, f.Wait = &h.Sandbox, c.admission.WaitOfSandbox(&h.Sandbox)
+	ctx, cancel := context.WithTimeout(ctx, f.Remaining()+h.Sandbox.Resources.SaveTimeout(c.cluster.Limits.CreateDeadline))
 	defer cancel()
 	saved := forkPrefix + templates.NewBuildID()
-	defer c.saving.begin(saved)()
+	defer c.Checkpoints.protect(saved)()
 	point, err := c.save(ctx, &h, &agentv1.SnapshotRequest{Id: string(id), CheckpointId: saved, Kind: kind})
 	if err != nil {
 		return nil, fmt.Errorf("fork sandbox %s: %w", id, err)
 	}
 	defer c.cluster.Nodes.Reserve(h.Sandbox.NodeID, types.Resources{}, false).Release(nil) // a drain must wait for the checkpoint
-	defer c.removeForkCheckpoint(ctx, h.Sandbox.NodeID, saved)
+	defer c.Checkpoints.discardAll(ctx, h.Sandbox.NodeID, saved)
 	f.msg = forkMessage(h.Sandbox, point, req.Timeout)
-	f.msg.Metadata, f.msg.OwnToken = c.withCommandText(h.Sandbox.Project, types.StampOwner(ctx, f.msg.GetMetadata())), true
+	c.stamp(ctx, f.msg)
+	f.Quota, f.Needs = createQuota(f.msg, ""), func(ctx context.Context) (scheduler.Request, error) { return c.forkNeeds(ctx, f) }
 	forks := c.startForks(ctx, f, &inject, req.Count)
 	if err := cmp.Or(caller.Err(), c.stopError(forks), f.drainError(forks)); err != nil {
 		c.killForks(context.WithoutCancel(ctx), id, forks)
@@ -193,7 +189,7 @@ func forkMessage(box types.Sandbox, p *agentv1.Checkpoint, timeout time.Duration
 		Resources: p.GetResources(), Metadata: box.Metadata, Timeout: wire.TimeoutToWire(timeout), Secure: box.Secure,
 		AllowInternet: box.AllowInternet, CustomSize: true, CheckpointId: p.GetId(), Guest: p.GetGuest(), AutoPause: box.AutoPause,
 		AutoResume: box.AutoResume, IdleTimeout: box.IdleTimeout, Ports: wire.PortsToWire(box.Ports),
-		Project: string(box.Project), Volumes: wire.MountsToWire(box.Volumes), Engine: string(box.Engine), Egress: wire.EgressToWire(box.Egress),
+		Project: string(box.Project), Volumes: wire.MountsToWire(box.Volumes), Engine: string(box.Engine), Egress: wire.EgressToWire(box.Egress), OwnToken: true,
 	}
 	if box.AutoPause && box.AutoPauseKind == types.CheckpointFiles {
 		msg.AutoPauseKind = agentv1.CheckpointKind_CHECKPOINT_KIND_FILES
@@ -203,20 +199,15 @@ func forkMessage(box types.Sandbox, p *agentv1.Checkpoint, timeout time.Duration
 
 // forkSpec is what the forks of one call share.
 type forkSpec struct {
-	source           *types.Sandbox
-	msg              *agentv1.CreateRequest
-	began, waitUntil time.Time
-	timeout          time.Duration
-	// waitsByDefault means that the source has no create-wait. See defaultWait.
-	waitsByDefault bool
-	// drained is set once a drain has ended the wait of a fork.
-	drained atomic.Bool
+	admission.Forks
+	msg     *agentv1.CreateRequest
+	timeout time.Duration
 }
 
 // drainError returns errDisplaced if a fork was refused because a drain has ended its wait. A source with volumes may never move.
 func (f *forkSpec) drainError(forks []Fork) error {
 	for i := range forks {
-		if isRefusal(forks[i].Err) && f.drained.Load() && len(f.source.Volumes) == 0 {
+		if admission.IsRefusal(forks[i].Err) && f.Drained.Load() && len(f.Source.Volumes) == 0 {
 			return errDisplaced
 		}
 	}
@@ -240,14 +231,12 @@ func (c *Manager) startForks(ctx context.Context, f *forkSpec, inject *injection
 			if out[i].Err = caller.Err(); out[i].Err != nil {
 				return nil //nolint:nilerr // each fork has its own result
 			}
-			box, err := c.forkInTurn(caller, f, func(held *room) (types.Sandbox, error) {
-				return c.withQuota(ctx, &createSpec{quota: createQuota(f.msg), room: held}, func() (types.Sandbox, error) { return c.startFork(ctx, f.source, f.msg, held) })
-			})
+			box, err := c.admission.AdmitFork(caller, &f.Forks, func(t *admission.Ticket) (types.Sandbox, error) { return c.startFork(ctx, f, t) })
 			if err == nil {
 				err = c.bind(ctx, &box, f.msg, inject)
 			}
 			if err != nil { // the call as a whole succeeds, so no caller logs this
-				c.cluster.Log.LogAttrs(ctx, slog.LevelWarn, "fork failed", slog.String("sandbox_id", string(f.source.ID)), cluster.NodeAttr(f.source.NodeID), cluster.ErrAttr(err))
+				c.cluster.Log.LogAttrs(ctx, slog.LevelWarn, "fork failed", slog.String("sandbox_id", string(f.Source.ID)), cluster.NodeAttr(f.Source.NodeID), cluster.ErrAttr(err))
 			}
 			if out[i] = (Fork{Sandbox: box, Err: err}); err == nil && f.timeout != wire.Never {
 				keepers.Go(func() { c.keepFork(context.WithoutCancel(ctx), &out[i], f.timeout, ended) })
@@ -276,88 +265,52 @@ func (c *Manager) keepFork(ctx context.Context, fork *Fork, timeout time.Duratio
 	}
 }
 
-// forkInTurn calls attempt, in turn with the creates if the fork may wait. A drain of the source's node ends the wait, because it would have
-// to wait for the fork's checkpoint.
-func (c *Manager) forkInTurn(ctx context.Context, f *forkSpec, attempt func(*room) (types.Sandbox, error)) (types.Sandbox, error) {
-	wait, home := time.Until(f.waitUntil), f.source.NodeID
-	if wait <= 0 || f.waitsByDefault {
-		box, err := attempt(c.newRoom())
-		if wait = time.Until(f.waitUntil); wait <= 0 || !lacksCapacity(err) {
-			return box, err
-		}
-	}
-	ask, err := c.forkRequest(ctx, f.source, f.msg)
-	if err != nil || len(f.source.Volumes) > 0 {
-		ask.Resources, ask.Only = f.source.Resources, home
-	}
-	t := turn{rank: waitqueue.Create, wait: wait, quota: createQuota(f.msg), nodes: &ask}
-	t.moot = func() bool {
-		if c.cluster.Nodes.IsDraining(home) {
-			f.drained.Store(true)
-		}
-		return f.drained.Load()
-	}
-	t.take = func(into *cluster.Reservation, held waitqueue.Held) waitqueue.Result {
-		if ask.Only == "" && c.cluster.Nodes.CheckSchedulable(home) != nil {
-			return takeAnywhere(ask, into, held)
-		}
-		return takeNear(home, &ask, into, held)
-	}
-	return c.inTurn(ctx, &t, attempt)
+// forkNeeds returns what a fork needs from a node other than its source's.
+func (c *Manager) forkNeeds(ctx context.Context, f *forkSpec) (scheduler.Request, error) {
+	needs, err := c.admission.MoveNeeds(ctx, f.Source, true)
+	needs.Image, needs.Except, needs.MadeOn = f.msg.GetCheckpointId(), map[types.NodeID]bool{f.Source.NodeID: true}, withFeatures(needs.MadeOn, f.msg)
+	return needs, err
 }
 
-// forkRequest returns what a fork needs from a node other than its source's.
-func (c *Manager) forkRequest(ctx context.Context, source *types.Sandbox, msg *agentv1.CreateRequest) (scheduler.Request, error) {
-	ask, err := c.Requirements(ctx, source, true)
-	ask.Image, ask.Except, ask.MadeOn = msg.GetCheckpointId(), map[types.NodeID]bool{source.NodeID: true}, withFeatures(ask.MadeOn, msg)
-	return ask, err
-}
-
-// startFork is tryFork with a wait for the restart of a node that it needs.
-func (c *Manager) startFork(ctx context.Context, source *types.Sandbox, msg *agentv1.CreateRequest, held *room) (types.Sandbox, error) {
-	needs := scheduler.Request{Project: source.Project, Resources: source.Resources, Image: msg.GetCheckpointId(), Only: source.NodeID}
+// startFork takes the quota and dispatches a fork. It repeats that after the restart of the source's node.
+func (c *Manager) startFork(ctx context.Context, f *forkSpec, t *admission.Ticket) (types.Sandbox, error) {
+	if err := t.TakeQuota(ctx, f.Quota); err != nil {
+		return types.Sandbox{}, err
+	}
+	needs := scheduler.Request{Project: f.Source.Project, Resources: f.Source.Resources, Image: f.msg.GetCheckpointId(), Only: f.Source.NodeID}
 	for {
 		began := time.Now()
-		if box, err := c.tryFork(ctx, source, msg, held); !c.cluster.AwaitRestartFor(ctx, needs, began, err) {
+		box, err := c.dispatchFork(ctx, f, t)
+		if t.Capacity.Release(nil); !c.cluster.AwaitRestartFor(ctx, needs, began, err) {
+			t.Finish(box.ID, err)
 			return box, err
 		}
 	}
 }
 
-// tryFork starts a fork on the node of its source or, if that is full or cordoned, on another. The source's volumes tie it to the node.
-func (c *Manager) tryFork(ctx context.Context, source *types.Sandbox, msg *agentv1.CreateRequest, held *room) (box types.Sandbox, refusal error) {
-	defer held.release()
-	tied := len(source.Volumes) > 0
-	refusal = c.cluster.Nodes.CheckSchedulable(source.NodeID)
-	if held.node.Node() == "" && (refusal == nil || tied) { // a cordon does not end a fork in progress
-		held.node = c.cluster.Nodes.Reserve(source.NodeID, source.Resources, true)
+// dispatchFork starts a fork on the node of its source or, if that is full or cordoned, on another. The source's volumes tie it to the node.
+func (c *Manager) dispatchFork(ctx context.Context, f *forkSpec, t *admission.Ticket) (box types.Sandbox, refusal error) {
+	home, tied := f.Source.NodeID, len(f.Source.Volumes) > 0
+	refusal = c.cluster.Nodes.CheckSchedulable(home)
+	if t.Capacity.Node() == "" && (refusal == nil || tied) { // a cordon does not end a fork in progress
+		t.Force(home, f.Source.Resources)
 	}
-	if held.node.Node() == source.NodeID {
-		if box, refusal = c.cluster.CreateAt(ctx, held.node, msg); !lacksCapacity(refusal) || tied {
+	if t.Capacity.Node() == home {
+		if box, refusal = c.cluster.CreateAt(ctx, t.Capacity, f.msg); !admission.LacksCapacity(refusal) || tied {
 			return box, refusal
 		}
 	}
-	refusal = cmp.Or(refusal, errdefs.Exhaustedf("no node can accept a fork of sandbox %s now", source.ID))
-	ask, err := c.forkRequest(ctx, source, msg)
+	refusal = cmp.Or(refusal, errdefs.Exhaustedf("no node can accept a fork of sandbox %s now", f.Source.ID))
+	needs, err := c.forkNeeds(ctx, f)
 	if err != nil {
 		return box, refusal
 	}
-	d := held.node.Place(ask)
+	d := t.Capacity.Place(needs)
 	if len(d.Candidates) == 0 {
 		return box, refusal
 	}
-	if box, err = c.dispatch(ctx, d.Candidates, &createSpec{request: ask, msg: msg, room: held}); lacksCapacity(err) {
+	if box, err = c.dispatch(ctx, &createSpec{needs: needs, msg: f.msg}, t, d.Candidates); admission.LacksCapacity(err) {
 		err = refusal
 	}
 	return box, err
-}
-
-// removeForkCheckpoint deletes the checkpoint of a fork from the source's node, and from those that have fetched it.
-func (c *Manager) removeForkCheckpoint(ctx context.Context, source types.NodeID, checkpoint string) {
-	others := slices.DeleteFunc(c.cluster.Nodes.Holders(checkpoint), func(node types.NodeID) bool { return node == source })
-	for _, node := range append(others, source) {
-		if agent, err := c.cluster.Agent(node); err == nil { // otherwise a sweep deletes it
-			c.removeCheckpoint(ctx, cluster.Handle{Sandbox: types.Sandbox{NodeID: node}, Agent: agent}, checkpoint)
-		}
-	}
 }

@@ -1,6 +1,7 @@
 package sandboxes
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"encoding/hex"
@@ -59,102 +60,126 @@ func (r *CreateRequest) scopeKey(in types.Project) error {
 	return nil
 }
 
-// createOnce handles a request with an idempotency key. It replays the stored result or creates the sandbox. o and err are the results of
-// validating the request. Errors: ErrConflict if the key was used with another request, or the first outcome is unknown.
-func (c *Manager) createOnce(ctx context.Context, req *CreateRequest, o createSpec, err error) (types.Sandbox, error) {
-	if err := req.scopeKey(types.ScopeOf(ctx).Project()); err != nil {
-		return types.Sandbox{}, err
+// idempotency stores the node and the result of each create with an idempotency key. It is safe for concurrent use.
+type idempotency struct {
+	cluster *cluster.Cluster
+	pins    Pins
+	counts  pinCounts
+}
+
+// pinned is the record of a request in progress.
+type pinned struct {
+	types.Pin
+	// repeated means that an earlier request has stored the record. sent means that this request has called a node.
+	repeated, sent bool
+}
+
+// mayHaveReached reports whether an earlier request may have created the sandbox on a node. p may be nil.
+func (p *pinned) mayHaveReached(node types.NodeID) bool {
+	return p != nil && p.repeated && p.Node == node
+}
+
+// isKnown reports whether a key, which may be empty, has a record.
+func (k *idempotency) isKnown(ctx context.Context, key string) bool {
+	if key == "" {
+		return false
 	}
-	if o.msg != nil {
-		o.msg.IdempotencyKey, o.quota.Key = req.IdempotencyKey, req.IdempotencyKey
+	_, err := k.pins.GetPin(ctx, digest([]byte(key)))
+	return err == nil
+}
+
+// begin returns the record of a request's key. A new record gets the first candidate and the result.
+// Errors: ErrConflict if the key was used with another request, ErrExhausted.
+func (k *idempotency) begin(ctx context.Context, req *CreateRequest, candidates []types.NodeID, result string) (*pinned, error) {
+	pin, err := pinOf(req)
+	if err != nil {
+		return nil, err
 	}
-	pin, pinErr := pinOf(req)
-	if pinErr != nil {
-		return types.Sandbox{}, pinErr
+	pin.Node, pin.Answer = "none", result // a placeholder, replaced before any node is called
+	if len(candidates) > 0 {
+		pin.Node = candidates[0]
 	}
-	var d scheduler.Decision
-	pin.Node = "none" // a placeholder, replaced before any node is called
-	if err == nil {
-		d, err = c.choose(ctx, &o)
+	stored, repeated, err := k.store(ctx, pin)
+	switch {
+	case errors.Is(err, errdefs.ErrExhausted):
+		return nil, err
+	case err != nil:
+		return nil, fmt.Errorf("record the idempotency key: %w", err)
+	case stored.Request != pin.Request:
+		return nil, errdefs.WithCode(errdefs.CodeIdempotencyMismatch,
+			errdefs.Conflictf("the idempotency key was used with another request: use a new key for each request"))
+	}
+	return &pinned{Pin: stored, repeated: repeated}, nil
+}
+
+// reject returns the result of a request that has failed before its dispatch: that of an earlier request with its key, or else the
+// rejection. It stores the rejection if a retry cannot succeed. Errors: also those of begin.
+func (k *idempotency) reject(ctx context.Context, req *CreateRequest, rejection error) (types.Sandbox, error) {
+	result := encodeResult(nil, rejection)
+	if req.IdempotencyKey == "" || result == "" {
+		return types.Sandbox{}, rejection
+	}
+	p, err := k.begin(ctx, req, nil, result)
+	if err == nil && p.repeated && p.Answer != "" {
+		return replay(p.Answer, req)
+	}
+	return types.Sandbox{}, cmp.Or(err, rejection)
+}
+
+// once replays the stored result of a request, or else calls create and stores its result. For a retry, it puts the node of the earlier
+// request first in d. Errors: those of create and begin, and ErrConflict if the earlier outcome is unknown.
+func (k *idempotency) once(ctx context.Context, req *CreateRequest, d *scheduler.Decision, create func(*pinned) (types.Sandbox, error)) (types.Sandbox, error) {
+	p, err := k.begin(ctx, req, d.Candidates, "")
+	if err == nil && p.repeated {
+		if p.Answer != "" {
+			return replay(p.Answer, req)
+		}
+		d.Candidates, err = retryCandidates(k.cluster, p.Node, d.Candidates)
 	}
 	if err != nil {
-		pin.Answer = encodeResult(nil, err)
-	} else if len(d.Candidates) > 0 {
-		pin.Node = d.Candidates[0]
-	}
-	if err != nil && pin.Answer == "" {
 		return types.Sandbox{}, err
 	}
-	kept, was, pinErr := c.storePin(ctx, pin)
+	box, err := create(p)
 	switch {
-	case errors.Is(pinErr, errdefs.ErrExhausted):
-		return types.Sandbox{}, pinErr
-	case pinErr != nil:
-		return types.Sandbox{}, errors.Join(err, fmt.Errorf("record the idempotency key: %w", pinErr))
-	case kept.Request != pin.Request:
-		return types.Sandbox{}, errdefs.WithCode(errdefs.CodeIdempotencyMismatch,
-			errdefs.Conflictf("the idempotency key was used with another request: use a new key for each request"))
-	case was && kept.Answer != "":
-		return replay(kept.Answer, req)
-	case err != nil:
-		return types.Sandbox{}, err
+	case len(d.Candidates) == 0:
+		return box, errors.Join(err, k.pins.Unpin(ctx, p.Key))
+	case p.repeated && !p.sent: // the recorded node may still have the sandbox
+		return box, err
+	case errors.Is(err, errdefs.ErrOutcomeUnknown): // a retry with the key is safe
+		err = &wire.NodeError{Kind: errdefs.ErrUnavailable, Text: err.Error()}
 	}
-	box, err := c.dispatchPinned(ctx, &pinned{pin: kept, repeated: was}, d, &o)
-	if err == nil {
-		c.recordPlacement(&o, &box)
-	}
+	k.recordResult(ctx, p.Pin, &box, err)
 	return box, err
 }
 
-// dispatchPinned tries the candidates in order, and records each node before calling it, so that a retry goes to the node that may have
-// created the sandbox. It moves on only after a definite rejection, and records the result.
-func (c *Manager) dispatchPinned(ctx context.Context, p *pinned, d scheduler.Decision, o *createSpec) (types.Sandbox, error) {
-	ctx, cancel := context.WithTimeout(ctx, c.cluster.Limits.CreateDeadline)
-	defer cancel()
-	candidates, msg := d.Candidates, o.msg
-	if p.repeated {
-		var err error
-		if candidates, err = retryCandidates(c.cluster, p.pin.Node, candidates); err != nil {
-			return types.Sandbox{}, err
+// recordNode stores the node that a request is about to call, so that a retry goes there too. It does nothing if p is nil.
+func (k *idempotency) recordNode(ctx context.Context, p *pinned, node types.NodeID) error {
+	if p == nil {
+		return nil
+	}
+	if next := p.Pin; next.Node != node {
+		next.Node = node
+		if err := k.pins.ChangePin(ctx, p.Pin, next); err != nil {
+			return fmt.Errorf("record the idempotency key: %w: %w", errdefs.ErrUnavailable, err)
 		}
 	}
-	if len(candidates) == 0 {
-		return types.Sandbox{}, errors.Join(cluster.Unmet(p.pin.Key, &o.request, &d, cluster.PlacementError(d)), c.pins.Unpin(ctx, p.pin.Key))
-	}
-	asked := false
-	box, err := c.withQuota(ctx, o, func() (types.Sandbox, error) {
-		asked = true
-		return c.createPinned(ctx, p, candidates, o)
-	})
-	if !asked && p.repeated { // the recorded node may have created it in the first attempt
-		return box, err
-	}
-	if err == nil { // before the result can be replayed
-		err = c.bind(ctx, &box, msg, &o.injection)
-	}
-	if err != nil {
-		err = fmt.Errorf("create sandbox from %s: %w", msg.GetTemplateName(), err)
-		if errors.Is(err, errdefs.ErrOutcomeUnknown) { // a retry with the key is safe
-			err = &wire.NodeError{Kind: errdefs.ErrUnavailable, Text: err.Error()}
-		}
-	}
-	c.recordResult(ctx, p.pin, &box, err)
-	return box, err
+	p.Node, p.sent = node, true
+	return nil
 }
 
 // recordResult records the result of a request. If nothing was created and a retry may succeed, it releases the key.
-func (c *Manager) recordResult(ctx context.Context, pin types.Pin, box *types.Sandbox, err error) {
+func (k *idempotency) recordResult(ctx context.Context, pin types.Pin, box *types.Sandbox, err error) {
 	answered := pin
 	answered.Answer = encodeResult(box, err)
 	var noteErr error
 	switch {
 	case answered.Answer != "":
-		noteErr = c.pins.ChangePin(context.WithoutCancel(ctx), pin, answered)
-	case ctx.Err() == nil && !errors.Is(err, errdefs.ErrUnavailable):
-		noteErr = c.pins.Unpin(ctx, pin.Key)
+		noteErr = k.pins.ChangePin(context.WithoutCancel(ctx), pin, answered)
+	case ctx.Err() == nil && !errors.Is(err, errdefs.ErrUnavailable) && !errors.Is(err, context.DeadlineExceeded):
+		noteErr = k.pins.Unpin(ctx, pin.Key)
 	}
 	if noteErr != nil && !errors.Is(noteErr, errdefs.ErrConflict) { // a concurrent retry has recorded the same result
-		c.cluster.Log.LogAttrs(ctx, slog.LevelWarn, "result of an idempotent request not recorded", cluster.ErrAttr(noteErr))
+		k.cluster.Log.LogAttrs(ctx, slog.LevelWarn, "result of an idempotent request not recorded", cluster.ErrAttr(noteErr))
 	}
 }
 
@@ -198,41 +223,6 @@ func replay(text string, req *CreateRequest) (types.Sandbox, error) {
 	}
 	a.Sandbox.Metadata = req.Metadata
 	return *a.Sandbox, nil
-}
-
-// pinned is a request with an idempotency key.
-type pinned struct {
-	pin types.Pin
-	// repeated means that an earlier request with the key may have reached the pin's node.
-	repeated bool
-}
-
-// createPinned tries nodes like dispatch, and updates the pin before each.
-func (c *Manager) createPinned(ctx context.Context, p *pinned, candidates []types.NodeID, o *createSpec) (box types.Sandbox, err error) {
-	if first := p.pin.Node; p.repeated && candidates[0] == first { // an earlier request may have reached it, and taken its last room
-		o.room.node.Release(nil)
-		box, err = c.cluster.Create(ctx, c.cluster.Nodes.Reserve(first, o.request.Resources, true), o.msg)
-		if candidates = candidates[1:]; !declined(err) || errors.Is(err, cluster.ErrNotSent) || ctx.Err() != nil || len(candidates) == 0 {
-			return box, err
-		}
-	}
-	err = o.room.node.Try(o.request, candidates, func() (again bool, err error) {
-		if next := p.pin; next.Node != o.room.node.Node() {
-			next.Node = o.room.node.Node()
-			if err := c.pins.ChangePin(ctx, p.pin, next); err != nil {
-				return false, fmt.Errorf("record the idempotency key: %w: %w", errdefs.ErrUnavailable, err)
-			}
-			p.pin = next
-		}
-		box, err = c.cluster.Create(ctx, o.room.node, o.msg)
-		return declined(err) && ctx.Err() == nil, err
-	})
-	return box, err
-}
-
-// declined reports whether a node definitely created nothing, so that another can be tried.
-func declined(err error) bool {
-	return errors.Is(err, errdefs.ErrExhausted) || errors.Is(err, cluster.ErrTemplateMissing) || errors.Is(err, cluster.ErrNotSent)
 }
 
 // retryCandidates returns the candidates for a retry. The node of the earlier attempt comes first, unless it was removed from the cluster along

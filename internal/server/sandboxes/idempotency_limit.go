@@ -15,19 +15,19 @@ import (
 // maxPins limits the idempotency keys that one project can store within idempotencyTTL. All projects share twice as many.
 const maxPins = 100_000
 
-// storePin stores the record of an idempotency key unless it exists, and returns the stored record. At the limit, only keys that exist are
+// store stores the record of an idempotency key unless it exists, and returns the stored record. At the limit, only keys that exist are
 // accepted. Errors: ErrExhausted.
-func (c *Manager) storePin(ctx context.Context, pin types.Pin) (kept types.Pin, was bool, err error) {
+func (k *idempotency) store(ctx context.Context, pin types.Pin) (kept types.Pin, was bool, err error) {
 	project := types.ScopeOf(ctx).Project()
-	undo, n := c.newPins.reserve(project, time.Now(), 2*cmp.Or(c.cluster.Limits.MaxIdempotencyKeys, maxPins))
+	undo, n := k.counts.reserve(project, time.Now(), 2*cmp.Or(k.cluster.Limits.MaxIdempotencyKeys, maxPins))
 	if undo == nil {
-		kept, err = c.pins.GetPin(ctx, pin.Key)
+		kept, err = k.pins.GetPin(ctx, pin.Key)
 		if errors.Is(err, errdefs.ErrNotFound) {
 			err = errdefs.Exhaustedf("project %s has used %d idempotency keys in the last hour, which is its share of the cluster; retry later, or omit the key", project, n)
 		}
 		return kept, true, err
 	}
-	kept, was, err = c.pins.Pin(ctx, pin, idempotencyTTL)
+	kept, was, err = k.pins.Pin(ctx, pin, idempotencyTTL)
 	if was {
 		undo()
 	}

@@ -10,7 +10,10 @@ import (
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
+	"github.com/cloister-dev/cloister/internal/lib/retry"
+	agentv1 "github.com/cloister-dev/cloister/internal/rpc/gen/agent/v1"
 	"github.com/cloister-dev/cloister/internal/server"
+	"github.com/cloister-dev/cloister/internal/server/sandboxes"
 	"github.com/cloister-dev/cloister/internal/server/servertest"
 	"github.com/cloister-dev/cloister/internal/server/store"
 )
@@ -60,6 +63,29 @@ func TestIdempotencyKeyOfALostNode(t *testing.T) {
 		}
 		if third := servertest.MustCreate(t, c, req); third.ID != again.ID {
 			t.Errorf("retry: got sandbox %s, want %s", third.ID, again.ID)
+		}
+	})
+}
+
+// slowNode takes 70 seconds for a create, which exceeds the default CreateDeadline.
+type slowNode struct{ *servertest.Node }
+
+func (n slowNode) Create(ctx context.Context, req *agentv1.CreateRequest) (*agentv1.CreateResponse, error) {
+	retry.Wait(ctx, 70*time.Second)
+	return n.Node.Create(ctx, req)
+}
+
+func TestIdempotencyKeyDoesNotShortenTheDeadline(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := servertest.NewCluster(t, servertest.DefaultLimits)
+		req := servertest.MinuteRequest()
+		req.Resources.MemoryBytes = 64 << 30
+		servertest.MustSnapshot(t, c, servertest.MustCreate(t, c, req).ID, "large")
+		c.Agents.Set(c.Node.ID, slowNode{c.Node})
+		for _, key := range []string{"", "order-1"} {
+			if _, err := c.Sandboxes.Create(t.Context(), sandboxes.CreateRequest{Template: "large", Timeout: time.Hour, IdempotencyKey: key}); err != nil {
+				t.Errorf("key %q: %v", key, err)
+			}
 		}
 	})
 }

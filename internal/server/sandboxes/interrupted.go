@@ -11,6 +11,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/lib/retry"
 	agentv1 "github.com/cloister-dev/cloister/internal/rpc/gen/agent/v1"
+	"github.com/cloister-dev/cloister/internal/server/admission"
 	"github.com/cloister-dev/cloister/internal/server/cluster"
 	"github.com/cloister-dev/cloister/internal/server/scheduler"
 	"github.com/cloister-dev/cloister/internal/server/waitqueue"
@@ -44,8 +45,8 @@ type resumeAttempts struct {
 	failures int
 	retryAt  time.Time
 	// claim waits for room after a refusal, and ends the delay. rooms is its result, for the attempt in flight.
-	claim *cluster.Claim
-	rooms cluster.Rooms
+	claim *admission.Claim
+	rooms cluster.Reservations
 }
 
 func watchInterrupted(index *cluster.Index) *interruptedSet {
@@ -112,7 +113,7 @@ func (s *interruptedSet) take(limits map[types.NodeID]int, held func(types.Sandb
 }
 
 // setClaim stores the claim of an attempt in flight. It cancels it if the sandbox has an older one, or has left the set.
-func (s *interruptedSet) setClaim(id types.SandboxID, a *resumeAttempts, claim *cluster.Claim) {
+func (s *interruptedSet) setClaim(id types.SandboxID, a *resumeAttempts, claim *admission.Claim) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.waiting[id] != a || a.claim != nil {
@@ -160,26 +161,26 @@ func (c *Manager) resumeInterrupted(ctx context.Context) {
 		}
 		for id, a := range c.interrupted.take(limits, c.cluster.Locks.Held, time.Now()) {
 			resumes.Go(func() {
-				err := c.continueInTurn(ctx, id, a)
+				err := c.continueOrClaim(ctx, id, a)
 				c.reportResume(ctx, id, a.node, c.interrupted.finish(a, time.Now()), err)
 			})
 		}
 	}
 }
 
-// continueInTurn makes an attempt. If no node has room, it claims the next that another node frees. The sandbox's own node keeps what it
+// continueOrClaim makes an attempt. If no node has room, it claims the next that another node frees. The sandbox's own node keeps what it
 // frees, so that only ends the delay.
-func (c *Manager) continueInTurn(ctx context.Context, id types.SandboxID, a *resumeAttempts) error {
+func (c *Manager) continueOrClaim(ctx context.Context, id types.SandboxID, a *resumeAttempts) error {
 	if a.rooms != nil {
 		defer a.rooms.Release()
-		return c.MoveForResume(ctx, id, a.node, a.rooms[0])
+		return c.Mover.MoveForResume(ctx, id, a.node, a.rooms[0])
 	}
 	before := c.cluster.Nodes.Allocated(a.node)
 	err := c.Continue(ctx, id)
-	if box, _ := c.cluster.Index.Get(id); lacksCapacity(err) && box.State == types.StatePaused {
-		c.interrupted.setClaim(id, a, c.cluster.Claim(ctx, cluster.ClaimRequest{
-			Rank: waitqueue.Interrupted, From: a.node, Asks: []scheduler.Request{c.placesFor(ctx, rerun{box: &box, moves: true})},
-			Moot: func() bool { return c.cluster.Nodes.Allocated(a.node).MemoryBytes < before.MemoryBytes },
+	if box, _ := c.cluster.Index.Get(id); admission.LacksCapacity(err) && box.State == types.StatePaused {
+		c.interrupted.setClaim(id, a, c.admission.Claim(ctx, admission.ClaimRequest{
+			Rank: waitqueue.Interrupted, From: a.node, Needs: []scheduler.Request{c.admission.ResumeNeeds(ctx, admission.Resume{Sandbox: &box, Moves: true})},
+			Obsolete: func() bool { return c.cluster.Nodes.Allocated(a.node).MemoryBytes < before.MemoryBytes },
 		}))
 	}
 	return err
@@ -197,7 +198,7 @@ func (c *Manager) Continue(ctx context.Context, id types.SandboxID) error {
 		return err
 	}
 	_, _, err = c.resume(ctx, h, ConnectRequest{Timeout: ownTimeout(&h.Sandbox), interrupted: true})
-	if errors.Is(err, errdefs.ErrExhausted) && errdefs.CodeOf(err) != errdefs.CodeQuota && c.MoveForResume(ctx, id, h.Sandbox.NodeID, nil) == nil {
+	if errors.Is(err, errdefs.ErrExhausted) && errdefs.CodeOf(err) != errdefs.CodeQuota && c.Mover.MoveForResume(ctx, id, h.Sandbox.NodeID, nil) == nil {
 		return nil
 	}
 	return err

@@ -68,17 +68,26 @@ func checkReservedKeys(metadata map[string]string) error {
 	return nil
 }
 
-// withSeat returns metadata in which only the server has set types.KeySeat.
-func withSeat(metadata map[string]string, seat string) map[string]string {
-	if metadata[types.KeySeat] == seat {
+// withValue returns metadata with a value for a key, or without the key if the value is empty. It does not modify its argument.
+func withValue(metadata map[string]string, key, value string) map[string]string {
+	if old, set := metadata[key]; old == value && set == (value != "") {
 		return metadata
 	}
-	out := make(map[string]string)
+	out := make(map[string]string, len(metadata)+1)
 	maps.Copy(out, metadata)
-	if out[types.KeySeat] = seat; seat == "" {
-		delete(out, types.KeySeat)
+	if out[key] = value; value == "" {
+		delete(out, key)
 	}
 	return out
+}
+
+// stamp sets the owner of a new sandbox, and whether it records the text of commands. A client can set neither key.
+func (c *Manager) stamp(ctx context.Context, msg *agentv1.CreateRequest) {
+	commandText := ""
+	if c.cluster.Defaults.Of(types.Project(msg.GetProject())).CommandText {
+		commandText = "on"
+	}
+	msg.Metadata = withValue(types.StampOwner(ctx, msg.GetMetadata()), types.KeyCommandText, commandText)
 }
 
 func mergeMetadata(old, changes map[string]string) (map[string]string, error) {

@@ -9,6 +9,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/types"
 	agentv1 "github.com/cloister-dev/cloister/internal/rpc/gen/agent/v1"
 	"github.com/cloister-dev/cloister/internal/rpc/wire"
+	"github.com/cloister-dev/cloister/internal/server/admission"
 	"github.com/cloister-dev/cloister/internal/server/cluster"
 	"github.com/cloister-dev/cloister/internal/server/scheduler"
 	"github.com/cloister-dev/cloister/internal/server/volumes"
@@ -87,16 +88,16 @@ func checkVolumes(engine types.Engine, vols *volumes.Reservation) error {
 }
 
 // chooseAnother is choose without a node that lacks a host directory, for the reason why.
-func (c *Manager) chooseAnother(ctx context.Context, o *createSpec, node types.NodeID, why error) (scheduler.Decision, error) {
-	if o.request.Except == nil {
-		o.request.Except = map[types.NodeID]bool{}
+func (c *Manager) chooseAnother(ctx context.Context, spec *createSpec, t *admission.Ticket, node types.NodeID, why error) (scheduler.Decision, error) {
+	if spec.needs.Except == nil {
+		spec.needs.Except = map[types.NodeID]bool{}
 	}
-	o.request.Except[node] = true
-	d, err := c.choose(ctx, o)
+	spec.needs.Except[node] = true
+	d, err := c.choose(ctx, spec, t)
 	if err != nil || len(d.Candidates) > 0 {
 		return d, err
 	}
-	if len(o.request.Except) < len(c.cluster.Nodes.Schedulable()) { // a node that has it may be full
+	if len(spec.needs.Except) < len(c.cluster.Nodes.Schedulable()) { // a node that has it may be full
 		return d, fmt.Errorf("%w; %s", cluster.PlacementError(d), why.Error())
 	}
 	return d, why

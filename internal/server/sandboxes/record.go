@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"iter"
-	"maps"
 	"time"
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
@@ -103,18 +102,4 @@ func (c *Manager) scanRecords(ctx context.Context, q sandboxrecord.Query, visit 
 		}
 		q.Until, q.After = chunk[len(chunk)-1].StartedAt, chunk[len(chunk)-1].ID
 	}
-}
-
-// withCommandText returns metadata in which only the server has set types.KeyCommandText.
-func (c *Manager) withCommandText(p types.Project, metadata map[string]string) map[string]string {
-	on := c.cluster.Defaults.Of(p).CommandText
-	if _, set := metadata[types.KeyCommandText]; !on && !set {
-		return metadata
-	}
-	out := map[string]string{}
-	maps.Copy(out, metadata)
-	if out[types.KeyCommandText] = "on"; !on {
-		delete(out, types.KeyCommandText)
-	}
-	return out
 }

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"maps"
 	"slices"
 	"time"
 
@@ -12,6 +11,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/types"
 	agentv1 "github.com/cloister-dev/cloister/internal/rpc/gen/agent/v1"
 	"github.com/cloister-dev/cloister/internal/rpc/wire"
+	"github.com/cloister-dev/cloister/internal/server/admission"
 	"github.com/cloister-dev/cloister/internal/server/cluster"
 	"github.com/cloister-dev/cloister/internal/server/volumes"
 )
@@ -29,10 +29,7 @@ func withInterval(metadata map[string]string, fallback string) map[string]string
 	if d, _ := types.ParseCheckpointInterval(fallback); d == 0 || metadata[types.KeyCheckpointEvery] != "" {
 		return metadata
 	}
-	out := make(map[string]string, len(metadata)+1)
-	maps.Copy(out, metadata)
-	out[types.KeyCheckpointEvery] = fallback
-	return out
+	return withValue(metadata, types.KeyCheckpointEvery, fallback)
 }
 
 // RecoverRequest has the options of Recover.
@@ -49,17 +46,15 @@ type RecoverRequest struct {
 // still run; those of Connect.
 func (c *Manager) Recover(ctx context.Context, id types.SandboxID, req RecoverRequest) (types.Sandbox, error) {
 	timeout := req.Timeout
-	if timeout != 0 && timeout != wire.Never {
-		if err := c.cluster.Limits.CheckTimeout(timeout, time.Second); err != nil {
-			return types.Sandbox{}, err
-		}
+	if err := c.checkTimeout(timeout, time.Second); err != nil && timeout != 0 {
+		return types.Sandbox{}, err
 	}
 	ended, err := c.Get(ctx, id)
 	if err != nil {
 		return types.Sandbox{}, err
 	}
 	returned := false
-	box, err := c.rerunInTurn(ctx, rerun{box: &ended, moves: true}, func(held *room) (box types.Sandbox, err error) {
+	box, err := c.admission.AdmitResume(ctx, admission.Resume{Sandbox: &ended, Moves: true}, func(t *admission.Ticket) (box types.Sandbox, err error) {
 		if !returned {
 			if box, err = c.returnToPoint(ctx, id, req.HostIsOff); err != nil {
 				return types.Sandbox{}, err
@@ -69,7 +64,7 @@ func (c *Manager) Recover(ctx context.Context, id types.SandboxID, req RecoverRe
 		}
 		h, err := c.cluster.Resolve(ctx, id)
 		if err == nil {
-			box, _, err = c.resumeNow(ctx, h, ConnectRequest{Timeout: timeout, room: held.node})
+			box, _, err = c.resumeNow(ctx, h, ConnectRequest{Timeout: timeout, capacity: t.Capacity})
 		}
 		return box, err
 	})
@@ -107,7 +102,7 @@ func (c *Manager) returnToPoint(ctx context.Context, id types.SandboxID, hostIsO
 	if err != nil {
 		return box, err
 	}
-	return c.cluster.WithQuota(ctx, resumeQuota(&cluster.Handle{Sandbox: box}), func() (types.Sandbox, error) {
+	return c.admission.WithQuota(ctx, &box, box.Resources, func() (types.Sandbox, error) {
 		resp, err := agent.RecoverSandbox(ctx, &agentv1.RecoverSandboxRequest{Id: string(id)})
 		if err != nil {
 			return types.Sandbox{}, fmt.Errorf("recover sandbox %s: %w", id, wire.FromNode(box.NodeID, err))
@@ -174,7 +169,7 @@ func (c *Manager) reserveAgain(ctx context.Context, box *types.Sandbox) (*volume
 		return nil, err
 	}
 	if vols.Node != "" && vols.Node != box.NodeID {
-		*box, err = c.MoveRecoverable(ctx, *box, vols.Node)
+		*box, err = c.Mover.MoveRecoverable(ctx, *box, vols.Node)
 	}
 	if err == nil && vols.NeedsAttach() {
 		err = vols.Attach(ctx, box.NodeID)

@@ -11,6 +11,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/types"
 	agentv1 "github.com/cloister-dev/cloister/internal/rpc/gen/agent/v1"
 	"github.com/cloister-dev/cloister/internal/rpc/wire"
+	"github.com/cloister-dev/cloister/internal/server/admission"
 	"github.com/cloister-dev/cloister/internal/server/cluster"
 )
 
@@ -65,7 +66,9 @@ func (c *Manager) Restart(ctx context.Context, id types.SandboxID) (types.Sandbo
 }
 
 func (c *Manager) reboot(ctx context.Context, h cluster.Handle, size types.Resources, verb string) (types.Sandbox, error) {
-	return c.inPlaceInTurn(ctx, h, size, func(h cluster.Handle) (types.Sandbox, error) { return c.rebootNow(ctx, h, size, verb) })
+	return c.admitResume(ctx, h, admission.Resume{Size: size}, func(h cluster.Handle, _ *admission.Ticket) (types.Sandbox, error) {
+		return c.rebootNow(ctx, h, size, verb)
+	})
 }
 
 func (c *Manager) rebootNow(ctx context.Context, h cluster.Handle, size types.Resources, verb string) (types.Sandbox, error) {
@@ -80,27 +83,14 @@ func (c *Manager) rebootNow(ctx context.Context, h cluster.Handle, size types.Re
 		return types.Sandbox{}, err
 	}
 	defer release()
-	ask := resumeQuota(&h)
-	ask.Size = cluster.OrElse(size, h.Sandbox.Resources)
-	if err := cmp.Or(cluster.CheckResources(ask.Size), h.Sandbox.Engine.CheckGPUs(ask.Size)); err != nil {
+	size = cluster.OrElse(size, h.Sandbox.Resources)
+	if err := cmp.Or(cluster.CheckResources(size), h.Sandbox.Engine.CheckGPUs(size)); err != nil {
 		return types.Sandbox{}, err
 	}
-	if err := c.cluster.Nodes.RecordOf(h.Sandbox.NodeID).Require(types.FeatureGPUs); err != nil && ask.Size.GPUs > 0 {
+	if err := c.cluster.Nodes.RecordOf(h.Sandbox.NodeID).Require(types.FeatureGPUs); err != nil && size.GPUs > 0 {
 		return types.Sandbox{}, err
 	}
-	if err := c.prepareNewGuest(ctx, &h); err != nil {
-		return types.Sandbox{}, err
-	}
-	return c.cluster.WithQuota(ctx, ask, func() (types.Sandbox, error) {
-		var resp *agentv1.ResizeResponse
-		err := c.cluster.Command(ctx, &h, func(ctx context.Context) (err error) {
-			resp, err = h.Agent.Resize(ctx, &agentv1.ResizeRequest{Id: string(id), Resources: wire.ResourcesToWire(ask.Size), Permitted: permitted})
-			return err
-		})
-		if err != nil {
-			return types.Sandbox{}, fmt.Errorf("%s sandbox %s: %w", verb, id, err)
-		}
-		c.cluster.Nodes.UpdateLoad(h.Sandbox.NodeID, resp.GetLoad())
-		return c.cluster.IndexResponse(h.Sandbox.NodeID, resp.GetSandbox())
+	return c.replaceGuest(ctx, &h, size, fmt.Sprintf("%s sandbox %s", verb, id), func(ctx context.Context) (guestResponse, error) {
+		return h.Agent.Resize(ctx, &agentv1.ResizeRequest{Id: string(id), Resources: wire.ResourcesToWire(size), Permitted: permitted})
 	})
 }

@@ -1,7 +1,6 @@
 package sandboxes
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -9,6 +8,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
 	agentv1 "github.com/cloister-dev/cloister/internal/rpc/gen/agent/v1"
+	"github.com/cloister-dev/cloister/internal/server/admission"
 	"github.com/cloister-dev/cloister/internal/server/cluster"
 )
 
@@ -33,7 +33,9 @@ func (c *Manager) Rollback(ctx context.Context, id types.SandboxID, snapshot str
 	if t.Kind != types.TemplateSnapshot || b.Source != string(id) {
 		return types.Sandbox{}, errdefs.Conflictf("%.80q is not a snapshot of sandbox %s: a sandbox can only be rolled back to its own snapshots", snapshot, id)
 	}
-	return c.inPlaceInTurn(ctx, h, types.Resources{}, func(h cluster.Handle) (types.Sandbox, error) { return c.rollBackNow(ctx, h, snapshot, b.ID) })
+	return c.admitResume(ctx, h, admission.Resume{}, func(h cluster.Handle, _ *admission.Ticket) (types.Sandbox, error) {
+		return c.rollBackNow(ctx, h, snapshot, b.ID)
+	})
 }
 
 func (c *Manager) rollBackNow(ctx context.Context, h cluster.Handle, snapshot, checkpoint string) (types.Sandbox, error) {
@@ -45,17 +47,33 @@ func (c *Manager) rollBackNow(ctx context.Context, h cluster.Handle, snapshot, c
 		return types.Sandbox{}, err
 	}
 	defer release()
-	if err := c.prepareNewGuest(ctx, &h); err != nil {
+	return c.replaceGuest(ctx, &h, h.Sandbox.Resources, fmt.Sprintf("roll sandbox %s back to %s", id, snapshot), func(ctx context.Context) (guestResponse, error) {
+		return h.Agent.Rollback(ctx, &agentv1.RollbackRequest{Id: string(id), CheckpointId: checkpoint, Permitted: permitted})
+	})
+}
+
+// guestResponse is a node's response to a command that replaces a guest.
+type guestResponse interface {
+	GetLoad() *agentv1.Load
+	GetSandbox() *agentv1.Sandbox
+}
+
+// replaceGuest sends a command that gives a sandbox a new guest of a size. op starts its error. The caller holds the sandbox's lock.
+func (c *Manager) replaceGuest(ctx context.Context, h *cluster.Handle, size types.Resources, op string, send func(context.Context) (guestResponse, error)) (types.Sandbox, error) {
+	if err := c.checkGuestStart(&h.Sandbox); err != nil {
 		return types.Sandbox{}, err
 	}
-	return c.cluster.WithQuota(ctx, resumeQuota(&h), func() (types.Sandbox, error) {
-		var resp *agentv1.RollbackResponse
-		err := c.cluster.Command(ctx, &h, func(ctx context.Context) (err error) {
-			resp, err = h.Agent.Rollback(ctx, &agentv1.RollbackRequest{Id: string(id), CheckpointId: checkpoint, Permitted: permitted})
+	if err := c.prepareNewGuest(ctx, h); err != nil {
+		return types.Sandbox{}, err
+	}
+	return c.admission.WithQuota(ctx, &h.Sandbox, size, func() (types.Sandbox, error) {
+		var resp guestResponse
+		err := c.cluster.Command(ctx, h, func(ctx context.Context) (err error) {
+			resp, err = send(ctx)
 			return err
 		})
 		if err != nil {
-			return types.Sandbox{}, fmt.Errorf("roll sandbox %s back to %s: %w", id, snapshot, err)
+			return types.Sandbox{}, fmt.Errorf("%s: %w", op, err)
 		}
 		c.cluster.Nodes.UpdateLoad(h.Sandbox.NodeID, resp.GetLoad())
 		return c.cluster.IndexResponse(h.Sandbox.NodeID, resp.GetSandbox())
@@ -64,7 +82,7 @@ func (c *Manager) rollBackNow(ctx context.Context, h cluster.Handle, snapshot, c
 
 // prepareNewGuest checks and attaches what a running or paused sandbox needs to start another guest. The caller holds the sandbox's lock.
 func (c *Manager) prepareNewGuest(ctx context.Context, h *cluster.Handle) error {
-	if err := cmp.Or(c.checkGuestStart(&h.Sandbox), c.volumes.CheckResume(&h.Sandbox)); err != nil {
+	if err := c.volumes.CheckResume(&h.Sandbox); err != nil {
 		return err
 	}
 	if err := c.volumes.AttachForResume(ctx, &h.Sandbox); err != nil {

@@ -1,7 +1,7 @@
 // Package sandboxes implements the server's sandbox operations, one file per operation.
 //
-// A create (create.go) validates the request, resolves the template, may wait for room (wait.go), schedules it, calls the node and
-// indexes the response (dispatch.go). It writes to the store only for an idempotency key, an injection or a repetition after a failover.
+// A create has four steps. It prepares the node's request (create.go), is admitted (package admission), is dispatched to a node and binds
+// its injection (dispatch.go). It writes to the store only for an idempotency key, an injection or a repetition after a failover.
 //
 // The package does not run sandboxes, dial guests or handle HTTP.
 package sandboxes
@@ -14,13 +14,13 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/lib/flight"
+	"github.com/cloister-dev/cloister/internal/server/admission"
 	"github.com/cloister-dev/cloister/internal/server/cluster"
 	"github.com/cloister-dev/cloister/internal/server/documents"
 	"github.com/cloister-dev/cloister/internal/server/imagecache"
 	"github.com/cloister-dev/cloister/internal/server/injection"
 	"github.com/cloister-dev/cloister/internal/server/networks"
 	"github.com/cloister-dev/cloister/internal/server/routing"
-	"github.com/cloister-dev/cloister/internal/server/scheduler"
 	"github.com/cloister-dev/cloister/internal/server/templates"
 	"github.com/cloister-dev/cloister/internal/server/volumes"
 )
@@ -34,23 +34,18 @@ type Manager struct {
 	routing   *routing.Router
 	networks  *networks.Manager
 	injection *injection.Manager
-	pins      Pins
+	admission *admission.Controller
+	keys      *idempotency
 	records   RecordReader
-	newPins   pinCounts
 
-	// MoveForResume moves a paused sandbox to a node that can run it: that of room, if it holds any. migration.New sets it.
-	MoveForResume func(ctx context.Context, id types.SandboxID, from types.NodeID, room *cluster.Reservation) error
-	// MoveRecoverable moves a recoverable sandbox, whose lock the caller holds. migration.New sets it.
-	MoveRecoverable func(ctx context.Context, box types.Sandbox, to types.NodeID) (types.Sandbox, error)
-	// Requirements returns what a sandbox needs from another node. migration.New sets it.
-	Requirements func(ctx context.Context, box *types.Sandbox, resuming bool) (scheduler.Request, error)
+	// Mover must be set before requests are served. It cannot be part of Config, because it uses the Manager.
+	Mover Mover
+	// Checkpoints tracks the checkpoints of snapshots and forks.
+	Checkpoints *Checkpoints
 
-	saving saving
-	wakes  flight.Group[types.SandboxID, types.Route] // deduplicates auto-resumes
+	wakes flight.Group[types.SandboxID, types.Route] // deduplicates auto-resumes
 	// Expiries is the state for expiry decisions.
 	Expiries *Expiries
-	// sweeps passes the checkpoints of registering nodes to Run.
-	sweeps chan sweepJob
 	// interrupted has the sandboxes that Run resumes.
 	interrupted *interruptedSet
 	// abandoned has the time at which each attempt was abandoned. duplicates signals a report of their sandboxes, and has capacity 1.
@@ -58,9 +53,18 @@ type Manager struct {
 	duplicates chan struct{}
 }
 
+// Mover moves sandboxes to the nodes on which they can run.
+type Mover interface {
+	// MoveForResume moves a paused sandbox to the node of capacity or, if that is nil, to any that can run it.
+	MoveForResume(ctx context.Context, id types.SandboxID, from types.NodeID, capacity *cluster.Reservation) error
+	// MoveRecoverable moves a recoverable sandbox, whose lock the caller holds.
+	MoveRecoverable(ctx context.Context, box types.Sandbox, to types.NodeID) (types.Sandbox, error)
+}
+
 // Config has the dependencies of the sandbox manager. All are required.
 type Config struct {
 	Cluster   *cluster.Cluster
+	Admission *admission.Controller
 	Templates *templates.Manager
 	Images    *imagecache.Cache
 	Volumes   *volumes.Manager
@@ -74,9 +78,9 @@ type Config struct {
 // New returns a sandbox manager.
 func New(cfg Config) *Manager {
 	return &Manager{
-		cluster: cfg.Cluster, templates: cfg.Templates, images: cfg.Images, volumes: cfg.Volumes, networks: cfg.Networks, routing: cfg.Routing, pins: cfg.Pins, Expiries: newExpiries(), sweeps: make(chan sweepJob, maxSweeps),
+		cluster: cfg.Cluster, templates: cfg.Templates, images: cfg.Images, volumes: cfg.Volumes, networks: cfg.Networks, routing: cfg.Routing, admission: cfg.Admission, Expiries: newExpiries(),
 		interrupted: watchInterrupted(cfg.Cluster.Index), injection: cfg.Injection, records: cfg.Records, wakes: flight.Group[types.SandboxID, types.Route]{Detached: true},
-		duplicates: make(chan struct{}, 1),
+		duplicates: make(chan struct{}, 1), keys: &idempotency{cluster: cfg.Cluster, pins: cfg.Pins}, Checkpoints: newCheckpoints(cfg.Cluster, cfg.Templates),
 	}
 }
 
@@ -86,7 +90,7 @@ func (c *Manager) Run(ctx context.Context) {
 	var loops sync.WaitGroup
 	loops.Go(func() { c.resumeInterrupted(ctx) })
 	loops.Go(func() { c.runAbandoned(ctx) })
-	c.runSweeps(ctx)
+	c.Checkpoints.runSweeps(ctx)
 	loops.Wait()
 }
 

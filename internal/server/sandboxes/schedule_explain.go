@@ -33,7 +33,7 @@ func (c *Manager) ExplainSchedule(ctx context.Context, q ScheduleQuery) (cluster
 	if err != nil {
 		return cluster.Schedule{}, err
 	}
-	ask, err := schedulingRequest(template, build, msg)
+	ask, err := schedulingRequest(template, build, msg, req.options.constraints)
 	if err != nil {
 		return cluster.Schedule{}, err
 	}

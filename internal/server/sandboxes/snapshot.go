@@ -5,8 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"log/slog"
-	"sync"
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
@@ -23,33 +21,6 @@ type SnapshotRequest struct {
 	Name string
 	// Kind is the kind of checkpoint: memory by default.
 	Kind types.CheckpointKind
-}
-
-// saving is the set of checkpoints that are being created and have no record yet.
-type saving struct {
-	mu  sync.Mutex
-	ids map[string]struct{}
-}
-
-func (s *saving) begin(id string) (end func()) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.ids == nil {
-		s.ids = make(map[string]struct{})
-	}
-	s.ids[id] = struct{}{}
-	return func() {
-		s.mu.Lock()
-		defer s.mu.Unlock()
-		delete(s.ids, id)
-	}
-}
-
-func (s *saving) has(id string) bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	_, ok := s.ids[id]
-	return ok
 }
 
 // CreateSnapshot takes a snapshot of a running or paused sandbox, which retains its state. If the name exists, its tag moves to the new
@@ -96,7 +67,7 @@ func (c *Manager) takeSnapshot(ctx context.Context, id types.SandboxID, req Snap
 	ctx, cancel := context.WithTimeout(ctx, h.Sandbox.Resources.SaveTimeout(c.cluster.Limits.CreateDeadline))
 	defer cancel()
 	msg := &agentv1.SnapshotRequest{Id: string(id), CheckpointId: cmp.Or(types.DeliveryOf(ctx).Attempt, templates.NewBuildID()), Kind: kind}
-	defer c.saving.begin(msg.GetCheckpointId())()
+	defer c.Checkpoints.protect(msg.GetCheckpointId())()
 	point, err := c.save(ctx, &h, msg)
 	if err != nil {
 		return templates.Snapshot{}, fmt.Errorf("snapshot sandbox %s: %w", id, err)
@@ -107,7 +78,7 @@ func (c *Manager) takeSnapshot(ctx context.Context, id types.SandboxID, req Snap
 	out, err := c.templates.RecordSnapshot(ctx, name, made)
 	if err != nil {
 		if !errors.Is(err, store.ErrUnconfirmed) { // otherwise the next sweep removes it if it has no record
-			c.removeCheckpoint(ctx, h, msg.GetCheckpointId())
+			c.Checkpoints.discard(ctx, h.Sandbox.NodeID, msg.GetCheckpointId())
 		}
 		return templates.Snapshot{}, fmt.Errorf("snapshot sandbox %s: %w", id, err)
 	}
@@ -130,22 +101,10 @@ func (c *Manager) save(ctx context.Context, h *cluster.Handle, msg *agentv1.Snap
 		return nil, cluster.NotFound(h.Sandbox.ID)
 	case err != nil:
 		if errors.Is(err, errdefs.ErrUnavailable) { // it may exist despite the error
-			c.removeCheckpoint(ctx, *h, msg.GetCheckpointId())
+			c.Checkpoints.discard(ctx, h.Sandbox.NodeID, msg.GetCheckpointId())
 		}
 		return nil, err
 	}
 	c.cluster.Nodes.SetImage(h.Sandbox.NodeID, msg.GetCheckpointId(), true)
 	return resp.GetCheckpoint(), nil
-}
-
-// removeCheckpoint deletes an unneeded checkpoint from the node.
-func (c *Manager) removeCheckpoint(ctx context.Context, h cluster.Handle, checkpoint string) {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), c.cluster.Limits.CallDeadline)
-	defer cancel()
-	_, err := h.Agent.RemoveCheckpoint(ctx, &agentv1.RemoveCheckpointRequest{CheckpointId: checkpoint})
-	if err != nil { // the sweep after the node's next registration retries
-		c.cluster.Log.LogAttrs(ctx, slog.LevelWarn, "checkpoint not removed", cluster.NodeAttr(h.Sandbox.NodeID), slog.String("checkpoint_id", checkpoint), cluster.ErrAttr(err))
-		return
-	}
-	c.cluster.Nodes.SetImage(h.Sandbox.NodeID, checkpoint, false)
 }

@@ -9,6 +9,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/cloister-dev/cloister/internal/core/types"
@@ -24,6 +25,27 @@ const (
 	sweepEvery = 5 * time.Minute
 )
 
+// Checkpoints tracks the checkpoints that the server creates on nodes. It deletes those that have no record, or adopts them after a
+// restore. It is safe for concurrent use.
+type Checkpoints struct {
+	cluster   *cluster.Cluster
+	templates *templates.Manager
+	// saving has the IDs of the checkpoints that are being created and have no record yet.
+	saving sync.Map
+	// sweeps passes the checkpoints of registering nodes to runSweeps.
+	sweeps chan sweepJob
+}
+
+func newCheckpoints(cl *cluster.Cluster, ts *templates.Manager) *Checkpoints {
+	return &Checkpoints{cluster: cl, templates: ts, sweeps: make(chan sweepJob, maxSweeps)}
+}
+
+// protect exempts a new checkpoint from sweeps until end is called.
+func (c *Checkpoints) protect(id string) (end func()) {
+	c.saving.Store(id, true)
+	return func() { c.saving.Delete(id) }
+}
+
 // sweepJob is the checkpoints that a node listed at registration.
 type sweepJob struct {
 	node        types.NodeID
@@ -31,7 +53,7 @@ type sweepJob struct {
 }
 
 // OfferSweep queues a sweep of a node's checkpoints and images.
-func (c *Manager) OfferSweep(node types.NodeID, checkpoints []string) {
+func (c *Checkpoints) OfferSweep(node types.NodeID, checkpoints []string) {
 	select {
 	case c.sweeps <- sweepJob{node: node, checkpoints: checkpoints}:
 	default:
@@ -39,7 +61,7 @@ func (c *Manager) OfferSweep(node types.NodeID, checkpoints []string) {
 }
 
 // runSweeps deletes what a server crash or a missed deletion left on nodes: checkpoints and images without a record.
-func (c *Manager) runSweeps(ctx context.Context) {
+func (c *Checkpoints) runSweeps(ctx context.Context) {
 	tick := time.NewTicker(sweepEvery)
 	defer tick.Stop()
 	for {
@@ -55,7 +77,7 @@ func (c *Manager) runSweeps(ctx context.Context) {
 }
 
 // SweepAll deletes the orphaned checkpoints and images of the connected nodes.
-func (c *Manager) SweepAll(ctx context.Context) {
+func (c *Checkpoints) SweepAll(ctx context.Context) {
 	for _, n := range c.cluster.Nodes.List(time.Now()) {
 		if c.cluster.Nodes.IsReporting(n.ID) {
 			held := slices.Collect(maps.Keys(c.cluster.Nodes.Images(n.ID)))
@@ -65,7 +87,7 @@ func (c *Manager) SweepAll(ctx context.Context) {
 }
 
 // sweepOrLog deletes nothing if the records may be older than the node.
-func (c *Manager) sweepOrLog(ctx context.Context, r sweepJob) {
+func (c *Checkpoints) sweepOrLog(ctx context.Context, r sweepJob) {
 	if c.cluster.MayDelete(cluster.Automatic(ctx)) != nil || c.cluster.Limits.Standalone {
 		return
 	}
@@ -76,8 +98,13 @@ func (c *Manager) sweepOrLog(ctx context.Context, r sweepJob) {
 
 // orphaned returns the checkpoints that have no record. It checks the in-flight set before the records, so a checkpoint in neither is
 // orphaned.
-func (c *Manager) orphaned(ctx context.Context, checkpoints []string) (map[string]struct{}, error) {
-	left := orphanCandidates(checkpoints, c.saving.has)
+func (c *Checkpoints) orphaned(ctx context.Context, checkpoints []string) (map[string]struct{}, error) {
+	left := map[string]struct{}{}
+	for _, id := range checkpoints { // other names belong to the node
+		if _, saving := c.saving.Load(id); !saving && buildIDPattern.MatchString(strings.TrimPrefix(id, forkPrefix)) {
+			left[id] = struct{}{}
+		}
+	}
 	if len(left) == 0 {
 		return left, nil
 	}
@@ -97,45 +124,48 @@ func (c *Manager) orphaned(ctx context.Context, checkpoints []string) (map[strin
 }
 
 // sweep deletes a node's orphaned checkpoints.
-func (c *Manager) sweep(ctx context.Context, r sweepJob) error {
+func (c *Checkpoints) sweep(ctx context.Context, r sweepJob) error {
 	left, err := c.orphaned(ctx, r.checkpoints)
-	if err != nil || len(left) == 0 {
-		return err
-	}
-	agent, err := c.cluster.Agent(r.node)
 	if err != nil {
 		return err
 	}
 	for id := range left {
-		if err := c.sweepOne(ctx, cluster.Handle{Sandbox: types.Sandbox{NodeID: r.node}, Agent: agent}, id); err != nil {
-			return err
+		if err := c.remove(ctx, r.node, id); err != nil {
+			return fmt.Errorf("remove checkpoint %s: %w", id, err)
 		}
+		c.cluster.Log.LogAttrs(ctx, slog.LevelInfo, "orphaned checkpoint removed", cluster.NodeAttr(r.node), slog.String("checkpoint_id", id))
 	}
 	return nil
 }
 
-func (c *Manager) sweepOne(ctx context.Context, h cluster.Handle, id string) error {
+// discard deletes an unneeded checkpoint from a node, even if ctx is canceled. After a failure, a sweep deletes it.
+func (c *Checkpoints) discard(ctx context.Context, node types.NodeID, id string) {
+	if err := c.remove(context.WithoutCancel(ctx), node, id); err != nil {
+		c.cluster.Log.LogAttrs(ctx, slog.LevelWarn, "checkpoint not removed", cluster.NodeAttr(node), slog.String("checkpoint_id", id), cluster.ErrAttr(err))
+	}
+}
+
+// discardAll discards a checkpoint on the nodes that have fetched it, and then on its source.
+func (c *Checkpoints) discardAll(ctx context.Context, source types.NodeID, id string) {
+	others := slices.DeleteFunc(c.cluster.Nodes.Holders(id), func(node types.NodeID) bool { return node == source })
+	for _, node := range append(others, source) {
+		c.discard(ctx, node, id)
+	}
+}
+
+func (c *Checkpoints) remove(ctx context.Context, node types.NodeID, id string) error {
+	agent, err := c.cluster.Agent(node)
+	if err != nil {
+		return err
+	}
 	ctx, cancel := context.WithTimeout(ctx, c.cluster.Limits.CallDeadline)
 	defer cancel()
-	_, err := h.Agent.RemoveCheckpoint(ctx, &agentv1.RemoveCheckpointRequest{CheckpointId: id})
-	if err != nil {
-		return fmt.Errorf("remove checkpoint %s: %w", id, wire.FromNode(h.Sandbox.NodeID, err))
+	if _, err := agent.RemoveCheckpoint(ctx, &agentv1.RemoveCheckpointRequest{CheckpointId: id}); err != nil {
+		return wire.FromNode(node, err)
 	}
-	c.cluster.Nodes.SetImage(h.Sandbox.NodeID, id, false)
-	c.cluster.Log.LogAttrs(ctx, slog.LevelInfo, "orphaned checkpoint removed", cluster.NodeAttr(h.Sandbox.NodeID), slog.String("checkpoint_id", id))
+	c.cluster.Nodes.SetImage(node, id, false)
 	return nil
 }
 
 // buildIDPattern matches the IDs from templates.NewBuildID.
 var buildIDPattern = regexp.MustCompile(`^[0-9a-f]{8}-[0-9a-f]{4}-4[0-9a-f]{3}-[89ab][0-9a-f]{3}-[0-9a-f]{12}$`)
-
-// orphanCandidates returns the checkpoints that a server named and that are not in flight. Other names belong to the node.
-func orphanCandidates(checkpoints []string, busy func(string) bool) map[string]struct{} {
-	out := make(map[string]struct{})
-	for _, id := range checkpoints {
-		if buildIDPattern.MatchString(strings.TrimPrefix(id, forkPrefix)) && !busy(id) {
-			out[id] = struct{}{}
-		}
-	}
-	return out
-}

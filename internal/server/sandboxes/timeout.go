@@ -24,11 +24,17 @@ func (c *Manager) Extend(ctx context.Context, id types.SandboxID, timeout time.D
 	return c.setTimeout(ctx, id, timeout, true)
 }
 
+// checkTimeout accepts Never, and the timeouts from minimum to max-timeout. Errors: ErrInvalid.
+func (c *Manager) checkTimeout(timeout, minimum time.Duration) error {
+	if timeout == wire.Never {
+		return nil
+	}
+	return c.cluster.Limits.CheckTimeout(timeout, minimum)
+}
+
 func (c *Manager) setTimeout(ctx context.Context, id types.SandboxID, timeout time.Duration, extend bool) (types.Sandbox, error) {
-	if timeout != wire.Never {
-		if err := c.cluster.Limits.CheckTimeout(timeout, 0); err != nil {
-			return types.Sandbox{}, err
-		}
+	if err := c.checkTimeout(timeout, 0); err != nil {
+		return types.Sandbox{}, err
 	}
 	var box types.Sandbox
 	err := c.cluster.WhileSteady(ctx, id, func(h cluster.Handle) (err error) {

@@ -8,6 +8,7 @@ import (
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
+	"github.com/cloister-dev/cloister/internal/server/admission"
 	"github.com/cloister-dev/cloister/internal/server/cluster"
 	"github.com/cloister-dev/cloister/internal/server/scheduler"
 	"github.com/cloister-dev/cloister/internal/server/waitqueue"
@@ -29,7 +30,7 @@ func (vs *Manager) moveRequest(v *types.VM, node string) (scheduler.Request, err
 }
 
 // ClaimRoom lets a VM wait for room on another node. It returns nil if something else prevents the move.
-func (vs *Manager) ClaimRoom(ctx context.Context, v *types.VM) *cluster.Claim {
+func (vs *Manager) ClaimRoom(ctx context.Context, v *types.VM) *admission.Claim {
 	ask, err := vs.moveRequest(v, "")
 	if err != nil {
 		return nil
@@ -38,7 +39,7 @@ func (vs *Manager) ClaimRoom(ctx context.Context, v *types.VM) *cluster.Claim {
 	for _, n := range vs.cluster.Nodes.List(time.Now()) {
 		ask.Except[n.ID] = vs.checkMovable(v, n.ID) != nil
 	}
-	return vs.cluster.Claim(ctx, cluster.ClaimRequest{Rank: waitqueue.Move, From: v.Node, Asks: []scheduler.Request{ask}})
+	return vs.cfg.Admission.Claim(ctx, admission.ClaimRequest{Rank: waitqueue.Move, From: v.Node, Needs: []scheduler.Request{ask}})
 }
 
 // PlanMove returns the best other node for a VM. Errors: ErrExhausted if none accepts it, ErrConflict if it runs and can resume on none.

@@ -24,6 +24,7 @@ import (
 	vmv1 "github.com/cloister-dev/cloister/internal/rpc/gen/vm/v1"
 	"github.com/cloister-dev/cloister/internal/rpc/gen/vm/v1/vmv1connect"
 	"github.com/cloister-dev/cloister/internal/rpc/wire"
+	"github.com/cloister-dev/cloister/internal/server/admission"
 	"github.com/cloister-dev/cloister/internal/server/cluster"
 	"github.com/cloister-dev/cloister/internal/server/vms/vmimages"
 )
@@ -43,9 +44,10 @@ type ServiceClient func(types.NodeID) (vmv1connect.MachineServiceClient, bool)
 
 // Config holds the dependencies of the VM manager. Records is nil on a node, which then manages no VMs.
 type Config struct {
-	Records  Records
-	Service  ServiceClient
-	Networks networks
+	Records   Records
+	Service   ServiceClient
+	Networks  networks
+	Admission *admission.Controller
 	// KeySecret derives the SSH keys with which the server logs in to VMs on behalf of credential holders.
 	KeySecret []byte
 	// SSHAddress is the HOST:PORT of the SSH gateway, or empty if the gateway is disabled.

@@ -134,7 +134,7 @@ func (r *round) nextOf(p *project) *Place {
 
 // try calls a request's Try, unless it has to wait for another.
 func (r *round) try(p *project, w *Place) Result {
-	if w.request.Moot != nil && w.request.Moot() {
+	if w.request.Obsolete != nil && w.request.Obsolete() {
 		return Done
 	}
 	if w.request.isServers() {

@@ -67,8 +67,8 @@ type Request struct {
 	Uses string
 	// Try reserves room on a node that is not held. It must not block or call the queue.
 	Try func(Held) Result
-	// Moot, if set, ends the wait out of turn by returning true. It has the restrictions of Try.
-	Moot func() bool
+	// Obsolete, if set, ends the wait out of turn by returning true. It has the restrictions of Try.
+	Obsolete func() bool
 }
 
 func (r *Request) isServers() bool { return r.Rank >= Move }

@@ -16,6 +16,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/image/imagename"
 	"github.com/cloister-dev/cloister/internal/server/cluster"
 	"github.com/cloister-dev/cloister/internal/server/templates"
+	"github.com/cloister-dev/cloister/internal/server/volumes"
 )
 
 // Metadata keys for what E2B's SDKs have no option for.
@@ -26,8 +27,36 @@ const (
 	keySize      = types.LabelPrefix + "size"
 )
 
-// applyMetadata sets a request's template and missing resources from its metadata. It is idempotent. Errors: ErrInvalid.
-func applyMetadata(req *CreateRequest) error {
+// options are what the metadata of a create specifies. Package admission reads its create-wait, and package networks its network.
+type options struct {
+	// isImage means that the template is an image name.
+	isImage bool
+	// imageUser is whether the sandbox gets the user of its image, or nil for the project's default.
+	imageUser *bool
+	// engine is empty for the default.
+	engine string
+	// mounts include the request's Volumes.
+	mounts      []volumes.MountRequest
+	constraints cluster.Constraints
+}
+
+// parseMetadata sets a request's options, image mode, template and missing resources from its metadata. Errors: ErrInvalid.
+func parseMetadata(req *CreateRequest) error {
+	o := &req.options
+	o.engine = req.Metadata[types.KeyEngine]
+	if err := parseImageKeys(req); err != nil {
+		return err
+	}
+	size, sizeErr := parseSize(req.Metadata[keySize])
+	req.Resources = cluster.Merge(req.Resources, size)
+	var mountsErr, constraintsErr error
+	o.mounts, mountsErr = volumes.WithMetadata(req.Volumes, req.Metadata)
+	o.constraints, constraintsErr = cluster.ParseConstraints(req.Metadata)
+	return cmp.Or(sizeErr, checkInterval(req.Metadata), mountsErr, constraintsErr)
+}
+
+// parseImageKeys is the part of parseMetadata for image names.
+func parseImageKeys(req *CreateRequest) (err error) {
 	if text, ok := req.Metadata[keyImage]; ok {
 		image, err := imagename.Parse(text)
 		if err != nil {
@@ -38,31 +67,26 @@ func applyMetadata(req *CreateRequest) error {
 		}
 		req.Template = image.String()
 	}
-	if on, err := wantsImageUser(req.Metadata, false); err != nil {
-		return err
-	} else if on && !imagename.Has(req.Template) {
-		return errdefs.Invalidf("metadata %s applies only to image names; set the user of template %.80q in its build", keyImageUser, req.Template)
+	req.options.isImage = imagename.Has(req.Template)
+	if text := req.Metadata[keyImageUser]; text != "" {
+		on, ok := map[string]bool{"true": true, "on": true, "1": true, "false": false, "off": false, "0": false}[strings.ToLower(text)]
+		if !ok {
+			return errdefs.Invalidf("metadata %s=%.40q: expected true or false", keyImageUser, text)
+		}
+		if on && !req.options.isImage {
+			return errdefs.Invalidf("metadata %s applies only to image names; set the user of template %.80q in its build", keyImageUser, req.Template)
+		}
+		req.options.imageUser = &on
 	}
 	if text, ok := req.Metadata[keyImageMode]; ok {
-		var err error
 		if req.Puller.Mode, err = types.ParseImageMode(strings.ToLower(text)); err != nil {
 			return fmt.Errorf("metadata %s: %w", keyImageMode, err)
 		}
-		if !imagename.Has(req.Template) {
+		if !req.options.isImage {
 			return errdefs.Invalidf("metadata %s applies only to image names; set %s in the build of template %.80q", keyImageMode, types.ImageModeVariable, req.Template)
 		}
 	}
-	size, err := parseSize(req.Metadata[keySize])
-	req.Resources = cluster.Merge(req.Resources, size)
-	return err
-}
-
-func wantsImageUser(metadata map[string]string, byDefault bool) (bool, error) {
-	on, ok := map[string]bool{"": byDefault, "true": true, "on": true, "1": true, "false": false, "off": false, "0": false}[strings.ToLower(metadata[keyImageUser])]
-	if !ok {
-		return false, errdefs.Invalidf("metadata %s=%.40q: expected true or false", keyImageUser, metadata[keyImageUser])
-	}
-	return on, nil
+	return nil
 }
 
 // parseSize parses a size's name, or a list such as "cpu=2,memory=4GiB,disk=20GiB,gpu=1,gpu-model=h100". Omitted resources are 0.
@@ -109,8 +133,8 @@ func parseAmount(resource, text string) int64 {
 // resolveImage returns the build for an image name, with the settings that this request's sandbox gets.
 func (c *Manager) resolveImage(ctx context.Context, req *CreateRequest) (types.Template, types.Build, error) {
 	project, by := c.cluster.Defaults.Of(types.ScopeOf(ctx).Project()), req.Puller
-	asImage, _ := wantsImageUser(req.Metadata, project.ImageUser) // applyMetadata has validated it
-	if req.Metadata[keyImageUser] != "" {                         // an option of E2B's mode
+	asImage := *cmp.Or(req.options.imageUser, &project.ImageUser)
+	if req.options.imageUser != nil { // an option of E2B's mode
 		by.Mode = cmp.Or(by.Mode, project.ImageMode, types.ImageModeE2B)
 	}
 	resolve := c.images.Resolve

@@ -15,7 +15,7 @@ func TestImageAndSizeFromMetadata(t *testing.T) {
 	} {
 		req := CreateRequest{Template: "base", Resources: types.Resources{DiskBytes: 1}, Metadata: map[string]string{keyImage: "python:3", keySize: size}}
 		for range 2 {
-			if err := applyMetadata(&req); err != nil || req.Template != "docker://python:3" || req.Resources != want {
+			if err := parseMetadata(&req); err != nil || req.Template != "docker://python:3" || req.Resources != want {
 				t.Errorf("%s: %s, %+v, %v", size, req.Template, req.Resources, err)
 			}
 		}
@@ -24,7 +24,7 @@ func TestImageAndSizeFromMetadata(t *testing.T) {
 		keyImage: {"", "python:3"}, keyImageUser: {"maybe", "true"}, keySize: {"huge", "cpu=NaN", "cpu=0", "memory=-1", "memory=", "tpu=1", "gpu=0.5", "gpu=-1", "gpu=all", "gpu-model=", "cpu=1,cpu=2"},
 	} {
 		for _, value := range values {
-			if err := applyMetadata(&CreateRequest{Template: "app", Metadata: map[string]string{key: value}}); !errors.Is(err, errdefs.ErrInvalid) {
+			if err := parseMetadata(&CreateRequest{Template: "app", Metadata: map[string]string{key: value}}); !errors.Is(err, errdefs.ErrInvalid) {
 				t.Errorf("%s=%s: %v", key, value, err)
 			}
 		}
