@@ -52,6 +52,18 @@ func (l *fileLocks) get(key any) (lock *fileLock, release func()) {
 	}
 }
 
+// create makes the file at path, which must not exist.
+func (l *fileLock) create(path string) (*os.File, error) {
+	l.Lock()
+	defer l.Unlock()
+	// Without O_NONBLOCK, package os sets and clears that flag, in four more system calls.
+	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL|unix.O_NONBLOCK, 0o666) //nolint:gosec // Any path may be written; the umask applies.
+	if err == nil {
+		l.creator = f
+	}
+	return f, err
+}
+
 // newFile writes to a file that its upload has created. Once another upload has replaced the contents, it discards the rest, as if it had
 // finished first.
 type newFile struct {

@@ -220,9 +220,6 @@ func (u *upload) file(name string, size int64, content func(io.Writer) error) er
 	if strings.HasSuffix(name, "/") || strings.HasSuffix(name, "/.") {
 		return httpErrorf(http.StatusBadRequest, "path '%s' is a directory or names a directory: add a file name", name)
 	}
-	if err := makeDirs(filepath.Dir(path), u.account); err != nil {
-		return err
-	}
 	err = u.write(path, size, content)
 	if broken := (*brokenBodyError)(nil); errors.As(err, &broken) {
 		return httpErrorf(http.StatusBadRequest, "%v", broken)
@@ -241,12 +238,13 @@ func (u *upload) file(name string, size int64, content func(io.Writer) error) er
 func (u *upload) write(path string, size int64, content func(io.Writer) error) error {
 	lock, release := u.locks.get(path)
 	defer release()
-	lock.Lock()
-	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o666) //nolint:gosec // Any path of the sandbox may be written; the umask applies.
-	if err == nil {
-		lock.creator = f
+	f, err := lock.create(path)
+	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, unix.ENOTDIR) {
+		if err := makeDirs(filepath.Dir(path), u.account); err != nil {
+			return err
+		}
+		f, err = lock.create(path)
 	}
-	lock.Unlock()
 	if err == nil {
 		return u.fill(newFile{f, lock}, size, content)
 	}
@@ -268,9 +266,9 @@ func (u *upload) write(path string, size int64, content func(io.Writer) error) e
 
 // fill writes and closes a new file. It removes the file if that fails.
 func (u *upload) fill(f newFile, size int64, content func(io.Writer) error) error {
-	err := checkSpace(f.file, size)
-	if err == nil {
-		err = u.own(f.file)
+	err := u.own(f.file)
+	if err == nil && size > copyBuffer { // a single write fails just as early
+		err = checkSpace(f.file, size)
 	}
 	if err == nil {
 		err = content(f)
