@@ -22,7 +22,7 @@ func (d *daemon) saveIfHostStops(ctx context.Context) {
 	}
 	stopping, rebooting := systemd.HostStopping(ctx)
 	if !stopping {
-		datadir.WatchStopped.Store(d.cfg.DataDir)
+		d.deferSaves(ctx).Store(d.cfg.DataDir)
 		return
 	}
 	if datadir.LastWatch(d.cfg.DataDir) != datadir.WatchNoService { // systemd may have killed the guests along with this process
@@ -36,8 +36,23 @@ func (d *daemon) saveIfHostStops(ctx context.Context) {
 	d.node.agent.SaveForShutdown(ctx, rebooting)
 }
 
+// deferSaves protects the guests that outlive this process from a later shutdown of the host.
+func (d *daemon) deferSaves(ctx context.Context) datadir.Watch {
+	if d.inPod || !systemd.Available() || d.node.agent.PredictShutdown().Sandboxes+d.runningVMs() == 0 {
+		return datadir.WatchStopped
+	}
+	if err := systemd.SaveLater(ctx, d.cfg.DataDir, d.cfg.ShutdownDeadline+2*StopTimeout(d.cfg)); err != nil {
+		d.log.WarnContext(ctx, "a shutdown of the host will not save the sandboxes", slog.Any("err", err))
+		return datadir.WatchStopped
+	}
+	return datadir.WatchDeferred
+}
+
 // watchShutdown makes sure that a daemon without a service also saves its guests at a shutdown, and records the result.
 func (d *daemon) watchShutdown(ctx context.Context) {
+	if datadir.LastWatch(d.cfg.DataDir) == datadir.WatchDeferred {
+		systemd.CancelSave(ctx, d.cfg.DataDir)
+	}
 	if systemd.Available() && d.shutdownWatch(ctx) == datadir.WatchNoService {
 		err := systemd.StopFirst(ctx, d.cfg.ShutdownDeadline+StopTimeout(d.cfg))
 		if d.stopsFirst.Store(err == nil); err != nil {

@@ -18,13 +18,7 @@ import (
 // serveForecast reports what a shutdown of the host would lose.
 func (d *daemon) serveForecast(w http.ResponseWriter, r *http.Request) {
 	f := d.node.agent.PredictShutdown()
-	out := client.Shutdown{Sandboxes: f.Sandboxes, FilesOnly: f.FilesOnly, Unsaved: f.Unsaved}
-	machines, _ := d.node.vms.List()
-	for i := range machines {
-		if machines[i].Status.State == types.VMRunning {
-			out.VMs++
-		}
-	}
+	out := client.Shutdown{Sandboxes: f.Sandboxes, VMs: d.runningVMs(), FilesOnly: f.FilesOnly, Unsaved: f.Unsaved}
 	problem := func(detail, remedy string) {
 		out.Problems = append(out.Problems, client.HostProblem{Check: "shutdown", Detail: detail, Remedy: remedy})
 	}
@@ -44,6 +38,16 @@ func (d *daemon) serveForecast(w http.ResponseWriter, r *http.Request) {
 			"raise shutdown-deadline, or drain the node before a shutdown")
 	}
 	_ = httpio.JSON(w, http.StatusOK, out) // the client may have disconnected
+}
+
+func (d *daemon) runningVMs() (n int) {
+	machines, _ := d.node.vms.List()
+	for i := range machines {
+		if machines[i].Status.State == types.VMRunning {
+			n++
+		}
+	}
+	return n
 }
 
 // unwatched returns why a shutdown of the host saves nothing, or "".

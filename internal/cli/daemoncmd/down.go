@@ -29,8 +29,8 @@ func (dc commands) downCommand() *cobra.Command {
 		Short: "Stop the daemon on this host",
 		Long: "Stop the daemon on this host. Sandboxes keep running, and the next `cloister up` adopts them. If a\n" +
 			"systemd service runs the daemon, this stops the service.\n\n" +
-			"A reboot loses the sandboxes of a stopped daemon. --save first saves them and shuts down the VMs, and\n" +
-			"the next start resumes both. It briefly starts a daemon that was stopped without --save.\n\n" +
+			"--save first saves the sandboxes and shuts down the VMs, and the next start resumes both. It briefly\n" +
+			"starts a daemon that was stopped without --save. Use it before the reboot of a host without systemd.\n\n" +
 			"--purge kills every sandbox, disables the service, and deletes everything that Cloister owns on this\n" +
 			"host: processes, namespaces, links, nftables tables, cgroups, and the data directory with its\n" +
 			"templates, keys and history. On a terminal it prompts first, unless you pass --yes or --force.\n\n" +

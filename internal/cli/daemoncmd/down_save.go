@@ -28,7 +28,7 @@ func (dc commands) stopAndWarn(ctx context.Context, s *settings, wait time.Durat
 	if err := dc.stopAndReport(ctx, s, wait, "sandboxes keep running"); err != nil {
 		return err
 	}
-	if running.Sandboxes+running.VMs > 0 {
+	if running.Sandboxes+running.VMs > 0 && datadir.LastWatch(s.DataDir) != datadir.WatchDeferred {
 		_, _ = fmt.Fprintf(dc.Err, "warning: a reboot now loses the state of %s; `%s` saves it\n", countGuests(&running, "running "), commandLine("down --save", s.DataDir))
 	}
 	return nil

@@ -16,6 +16,8 @@ const (
 	WatchNoService Watch = "no-service"
 	WatchDisabled  Watch = "disabled"
 	WatchStopped   Watch = "stopped"
+	// WatchDeferred means that the daemon is stopped, and that systemd will start it for the saves.
+	WatchDeferred Watch = "deferred"
 	// WatchSaving means that the daemon has started the saves.
 	WatchSaving Watch = "saving"
 )
@@ -41,6 +43,7 @@ func (w Watch) RebootReason() string {
 		WatchNoService: "its host restarted, and the daemon was not notified of the shutdown by systemd",
 		WatchDisabled:  "its host restarted, and shutdown-deadline is 0",
 		WatchStopped:   "its host restarted while the daemon was stopped; `cloister down --save` saves sandboxes first",
+		WatchDeferred:  "its host restarted while the daemon was stopped, and did not save it first",
 		WatchSaving:    "its host was shut down before the sandbox could be saved",
 	}[w]
 }

@@ -17,6 +17,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/daemon/join"
 	"github.com/cloister-dev/cloister/internal/daemon/localca"
 	"github.com/cloister-dev/cloister/internal/daemon/preflight"
+	"github.com/cloister-dev/cloister/internal/daemon/systemd"
 	"github.com/cloister-dev/cloister/internal/daemon/upgrade"
 	"github.com/cloister-dev/cloister/internal/lib/durable"
 	"github.com/cloister-dev/cloister/internal/node/loopfs"
@@ -34,6 +35,7 @@ func owned() []string {
 // Purge kills every sandbox of the data directory and deletes everything that Cloister owns in it and on the host. It returns ErrConflict
 // while a daemon is running on the directory, or another file system is mounted among Cloister's files.
 func Purge(ctx context.Context, cfg *config.Config, opt daemon.Options) error {
+	systemd.CancelSave(ctx, cfg.DataDir)
 	if IsPurged(cfg.DataDir) {
 		return nil
 	}

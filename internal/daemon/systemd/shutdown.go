@@ -2,6 +2,7 @@ package systemd
 
 import (
 	"context"
+	"crypto/sha256"
 	"errors"
 	"fmt"
 	"os"
@@ -81,6 +82,36 @@ func StopFirst(ctx context.Context, timeout time.Duration) error {
 		return fmt.Errorf("start %s: %w: %s", unit, err, strings.TrimSpace(string(out)))
 	}
 	return nil
+}
+
+// saveUnit is the unit of SaveLater for a data directory.
+func saveUnit(dataDir string) Unit {
+	return Unit(fmt.Sprintf("cloister-stopped-%.4x.service", sha256.Sum256([]byte(dataDir))))
+}
+
+// SaveLater has systemd run `cloister down --save` if the host shuts down while the daemon is stopped, and wait up to timeout for it.
+func SaveLater(ctx context.Context, dataDir string, timeout time.Duration) error {
+	binary, err := os.Executable()
+	if err != nil {
+		return err
+	}
+	//nolint:gosec // constants, and paths in variables
+	out, err := exec.CommandContext(ctx, "systemd-run", "--quiet", "--collect", "--no-block", "--remain-after-exit", "--unit="+string(saveUnit(dataDir)),
+		"--description=Save the sandboxes of a stopped Cloister at a shutdown", "--setenv=BINARY="+binary, "--setenv=DIR="+dataDir,
+		"--property=After=network-online.target remote-fs.target cloister-nfs.service", fmt.Sprintf("--property=TimeoutStopSec=%.0f", timeout.Seconds()),
+		`--property=ExecStop=/bin/sh -c 'systemctl is-system-running | grep -qx stopping || exit 0; exec "$BINARY" down --save --data-dir "$DIR"'`,
+		"/bin/true").CombinedOutput()
+	if err != nil {
+		return fmt.Errorf("start %s: %w: %s", saveUnit(dataDir), err, strings.TrimSpace(string(out)))
+	}
+	return nil
+}
+
+// CancelSave undoes SaveLater. It does not wait, because that unit may be what has started the caller.
+func CancelSave(ctx context.Context, dataDir string) {
+	if Available() {
+		_ = saveUnit(dataDir).Do(ctx, "stop", "--no-block") // fails if there is none
+	}
 }
 
 // unitsIn returns the services and scopes in the content of /proc/PID/cgroup.

@@ -72,8 +72,9 @@ func TestStopBeforeReboot(t *testing.T) {
 	h.Boot()
 	h.awaitWork(id)
 
-	h.ok("cloister down", "1 running sandbox", "down --save")
+	h.fails("cloister down 2>&1 | grep warning")
 	h.ok("cloister up --detach --no-service")
+	h.await("systemctl list-units --all 'cloister-stopped*'", "0 loaded units")
 	h.fails("cloister doctor | grep 'warn *shutdown'")
 	h.ok("cloister down; cloister down --save", "saved 1 sandbox")
 	h.Shutdown("reboot")
@@ -82,6 +83,12 @@ func TestStopBeforeReboot(t *testing.T) {
 	h.awaitWork(id)
 
 	h.ok("cloister down")
+	h.Shutdown("reboot")
+	h.Boot()
+	h.ok("cloister up --detach")
+	h.awaitWork(id)
+
+	h.ok("cloister down; systemctl stop 'cloister-stopped-*'")
 	h.Shutdown("reboot")
 	h.Boot()
 	h.ok("cd /proc/sys/kernel/random; cat uuid >/run/boot_id; mount --bind /run/boot_id boot_id") // the test hosts share a kernel
@@ -105,12 +112,13 @@ func TestRebootWithoutAService(t *testing.T) {
 		h.awaitWork(id)
 	}
 	h.ok("cloister down")
-	h.await("systemctl list-units --all 'cloister*'", "0 loaded units")
+	h.await("systemctl list-units --all 'cloister-shutdown*'", "0 loaded units")
 
 	h.ok("rm -r /var/lib/cloister/*; mkdir aside; mv /run/cloister-node-* aside") // 0.6 writes no such file
 	h.fails("cloister reset --yes --force", "its guests may still run")
 	h.ok("mv aside/* /run; cloister reset --yes --force", "nothing of Cloister is left")
 	h.fails("nft list tables | grep cloister")
+	h.await("systemctl list-units --all 'cloister*'", "0 loaded units")
 }
 
 // TestStartUpdatesUnit covers each way to upgrade, because all end with a start of the new binary.
