@@ -124,3 +124,44 @@ func TestRequestsThatMeetAShutdownWait(t *testing.T) {
 		})
 	}
 }
+
+// unresumableNode fails every resume. Like a real node, it lets a pause end an interruption.
+type unresumableNode struct {
+	*servertest.Node
+
+	refusal error
+}
+
+func (n unresumableNode) Resume(context.Context, *agentv1.ResumeRequest) (*agentv1.ResumeResponse, error) {
+	return nil, wire.ToConnectError(n.refusal)
+}
+
+func (n unresumableNode) Pause(ctx context.Context, req *agentv1.PauseRequest) (*agentv1.PauseResponse, error) {
+	resp, err := n.Get(ctx, &agentv1.GetRequest{Id: req.GetId()})
+	if err != nil {
+		return nil, err
+	}
+	box := resp.GetSandbox()
+	box.Interrupted, box.Cause, box.Generation = false, req.GetCause(), box.GetGeneration()+1
+	return &agentv1.PauseResponse{Sandbox: box}, nil
+}
+
+func TestFailingResumeDoesNotRetainItsQuota(t *testing.T) {
+	for refusal, want := range map[error]int64{errdefs.Conflictf("a volume is missing"): 0, errdefs.Exhaustedf("the node is full"): 1} {
+		synctest.Test(t, func(t *testing.T) {
+			c := servertest.NewCluster(t, nil)
+			servertest.Run(t, c)
+			box := servertest.MustCreate(t, c, sandboxes.CreateRequest{Timeout: time.Hour})
+			c.Node.FailOn("Resume", servertest.Fault{Err: wire.ToConnectError(refusal)})
+			if _, err := c.Sandboxes.PauseFor(t.Context(), box.ID, types.CauseMove, ""); err != nil {
+				t.Fatal(err)
+			}
+			c.Agents.Set(c.Node.ID, unresumableNode{c.Node, refusal})
+			servertest.Advance(t, c, 90*time.Minute, c.Node)
+			now, _ := c.Cluster.Index.Get(box.ID)
+			if _, use := c.Cluster.Quotas.Of(box.Project); use.Sandboxes != want || now.State != types.StatePaused {
+				t.Errorf("after %q, the sandbox is %s and counts as %d, want %d", refusal, now.State, use.Sandboxes, want)
+			}
+		})
+	}
+}

@@ -22,6 +22,8 @@ const (
 	maxResumesPerNode = 8
 	// A failed resume is retried after a delay that doubles between these limits.
 	minResumeRetry, maxResumeRetry = time.Second, 10 * time.Minute
+	// maxResumeErrors is the number of consecutive errors after which a sandbox stays paused. A lack of capacity or quota is no error.
+	maxResumeErrors = 16
 	// evacuationWait is how long a resume waits for an evacuation to move its sandbox.
 	evacuationWait = 20 * time.Second
 )
@@ -43,7 +45,9 @@ type resumeAttempts struct {
 	settled  bool
 	inFlight bool
 	failures int
-	retryAt  time.Time
+	// errors belongs to the attempt in flight. See maxResumeErrors.
+	errors  int
+	retryAt time.Time
 	// claim waits for room after a refusal, and ends the delay. rooms is its result, for the attempt in flight.
 	claim *admission.Claim
 	rooms cluster.Reservations
@@ -160,10 +164,7 @@ func (c *Manager) resumeInterrupted(ctx context.Context) {
 			}
 		}
 		for id, a := range c.interrupted.take(limits, c.cluster.Locks.Held, time.Now()) {
-			resumes.Go(func() {
-				err := c.continueOrClaim(ctx, id, a)
-				c.reportResume(ctx, id, a.node, c.interrupted.finish(a, time.Now()), err)
-			})
+			resumes.Go(func() { c.attemptResume(ctx, id, a) })
 		}
 	}
 }
@@ -204,15 +205,22 @@ func (c *Manager) Continue(ctx context.Context, id types.SandboxID) error {
 	return err
 }
 
-// reportResume logs a failed attempt. It emits one event, once the failure is more than a race with a recovery or a move.
-func (c *Manager) reportResume(ctx context.Context, id types.SandboxID, node types.NodeID, attempt int, err error) {
+// attemptResume makes an attempt, and logs its failure. It emits one event, once the failure is more than a race with a recovery or a move.
+func (c *Manager) attemptResume(ctx context.Context, id types.SandboxID, a *resumeAttempts) {
 	const persistent = 3
+	err := c.continueOrClaim(ctx, id, a)
+	if a.errors++; err == nil || errors.Is(err, errdefs.ErrExhausted) {
+		a.errors = 0
+	} else if a.errors >= maxResumeErrors { // the pause frees its quota, and starts its retention period
+		_, _ = c.PauseFor(ctx, id, types.CauseTimeout, "") // after an error, the next attempt repeats it
+	}
+	attempt := c.interrupted.finish(a, time.Now())
 	if err == nil || ctx.Err() != nil || errors.Is(err, errdefs.ErrNotFound) {
 		return
 	}
 	c.cluster.Log.LogAttrs(ctx, slog.LevelWarn, "interrupted sandbox not resumed, retrying", slog.String("sandbox_id", string(id)), cluster.ErrAttr(err))
 	if attempt == persistent {
-		c.cluster.Emit(ctx, cluster.Event{Type: "resume_failed", NodeID: node, SandboxID: id, Message: "it stays paused for now: " + err.Error()})
+		c.cluster.Emit(ctx, cluster.Event{Type: "resume_failed", NodeID: a.node, SandboxID: id, Message: "it stays paused for now: " + err.Error()})
 	}
 }
 
