@@ -14,6 +14,7 @@ import (
 	"runtime"
 	"strconv"
 	"strings"
+	"sync/atomic"
 	"time"
 )
 
@@ -84,6 +85,8 @@ type Client struct {
 	own         bool // see WithOwnKeys
 	checkAccess bool // see WithAccessCheck
 	http        *http.Client
+	// supported is set once the server's version has been checked.
+	supported *atomic.Bool
 }
 
 // maxResponse limits the size of a response, in bytes.
@@ -91,12 +94,12 @@ const maxResponse = 64 << 20
 
 // New returns a client for the server at baseURL, such as http://127.0.0.1:3000. key is an API key or a session token.
 func New(baseURL, key string) *Client {
-	return &Client{base: strings.TrimRight(baseURL, "/"), key: key, http: &http.Client{Transport: transport("")}}
+	return &Client{base: strings.TrimRight(baseURL, "/"), key: key, http: &http.Client{Transport: transport("")}, supported: new(atomic.Bool)}
 }
 
 // NewLocal returns a client for the daemon on this host. It uses the daemon's Unix socket and needs no key.
 func NewLocal(socket string) *Client {
-	return &Client{base: "http://cloister", http: &http.Client{Transport: transport(socket)}}
+	return &Client{base: "http://cloister", http: &http.Client{Transport: transport(socket)}, supported: new(atomic.Bool)}
 }
 
 func transport(socket string) *http.Transport {

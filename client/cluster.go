@@ -44,9 +44,9 @@ type Status struct {
 	// Backup is set for cluster administrators. RestorePending is true for them from a restore until [Client.FinishRestore].
 	Backup         *BackupStatus `json:"backup,omitempty"`
 	RestorePending bool          `json:"restore_pending,omitempty"`
-	// UpgradePending is true for them while sandboxes share no memory, because the cluster stays compatible with an older release.
+	// UpgradePending is true for them while the cluster retains the formats of the previous release. 0.7 has no newer ones.
 	UpgradePending bool `json:"upgrade_pending,omitempty"`
-	// ImageFormat, also only for them, is 1 while new images stay compatible with releases before 0.5, and otherwise 2.
+	// ImageFormat, also only for them, is the format of new images: 2.
 	ImageFormat int64 `json:"image_format,omitempty"`
 	// Member is set on a host that has joined a cluster. All other fields then describe only that host.
 	Member *Membership `json:"member,omitempty"`

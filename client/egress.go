@@ -2,7 +2,6 @@ package client
 
 import (
 	"context"
-	"errors"
 	"net/http"
 	"net/url"
 	"time"
@@ -41,22 +40,10 @@ type EgressProxy struct {
 	CACert     string `json:"ca_cert,omitempty"`
 }
 
-func (r EgressRules) empty() bool {
-	return len(r.Allow)+len(r.Deny)+len(r.Headers)+len(r.InjectHosts) == 0 && r.Proxy.Address == "" && !r.Proxied
-}
-
 // EgressLists are the lists Allow and Deny of EgressRules.
 type EgressLists struct {
 	Allow []string `json:"allow,omitempty"`
 	Deny  []string `json:"deny,omitempty"`
-}
-
-// checkApplied returns an error if the server has ignored the lists, as earlier versions do.
-func (l *EgressLists) checkApplied(got *EgressLists) error {
-	if l != nil && len(l.Deny) > 0 && got == nil {
-		return errors.New("the server is too old for outbound rules")
-	}
-	return nil
 }
 
 // EgressCeiling lists all that a project's sandboxes, builds and VMs may reach.

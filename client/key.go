@@ -84,7 +84,7 @@ func (c *Client) ListKeys(ctx context.Context) ([]Key, error) {
 // CreateKey creates an API key.
 func (c *Client) CreateKey(ctx context.Context, k CreateKeyRequest) (CreatedKey, error) {
 	var out CreatedKey
-	_, err := c.call(ctx, http.MethodPost, c.keysPath(), k, &out)
+	err := c.callRestricting(ctx, http.MethodPost, c.keysPath(), k, &out)
 	return out, err
 }
 

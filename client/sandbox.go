@@ -6,6 +6,7 @@ import (
 	"iter"
 	"net/http"
 	"net/url"
+	"reflect"
 	"slices"
 	"strconv"
 	"strings"
@@ -202,13 +203,11 @@ func (c *Client) AllSandboxes(ctx context.Context, l ListSandboxesOptions) iter.
 // CreateSandbox creates a sandbox. It returns the running sandbox with its access token.
 func (c *Client) CreateSandbox(ctx context.Context, in CreateSandboxRequest) (Sandbox, error) {
 	var out Sandbox
+	if !reflect.ValueOf(in.Egress).IsZero() || len(in.Volumes) > 0 {
+		err := c.callRestricting(ctx, http.MethodPost, "/v1/sandboxes", in, &out)
+		return out, err
+	}
 	_, err := c.call(ctx, http.MethodPost, "/v1/sandboxes", in, &out)
-	if err == nil && out.AllowInternet && !in.Egress.empty() && out.Egress.empty() { // older servers ignore unknown fields
-		return Sandbox{}, errors.Join(errors.New("the server is too old for outbound rules"), c.KillSandbox(ctx, out.ID))
-	}
-	if err == nil && hasSubPath(in.Volumes) && !hasSubPath(out.Volumes) { // the sandbox has the whole volume
-		return Sandbox{}, errors.Join(errors.New("the server is too old for subpaths of volumes"), c.KillSandbox(ctx, out.ID))
-	}
 	return out, err
 }
 

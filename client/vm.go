@@ -231,20 +231,10 @@ func (c *Client) GetVM(ctx context.Context, ref string) (VM, error) {
 
 func vmPath(ref string) string { return "/v1/vms/" + url.PathEscape(ref) }
 
-// errOldVMServer is for options that a server of version 0.2 ignores. Such a server reports no firmware.
-var errOldVMServer = errors.New("the server does not support VM hardware options or protection: upgrade it")
-
 // CreateVM creates and starts a VM.
 func (c *Client) CreateVM(ctx context.Context, req CreateVMRequest) (CreatedVM, error) {
 	var out CreatedVM
-	_, err := c.call(ctx, http.MethodPost, "/v1/vms", req, &out)
-	ignored := req.Egress.checkApplied(out.Egress)
-	if out.Firmware == "" && (req.Firmware != "" || req.Devices != "" || req.TPM || len(req.ISOs) > 0) {
-		ignored = errOldVMServer
-	}
-	if err == nil && ignored != nil {
-		return CreatedVM{}, errors.Join(ignored, c.DeleteVM(ctx, out.ID))
-	}
+	err := c.callRestricting(ctx, http.MethodPost, "/v1/vms", req, &out)
 	return out, err
 }
 
@@ -258,10 +248,7 @@ func (c *Client) RotateVMToken(ctx context.Context, ref string) (VM, error) {
 // UpdateVM changes a VM's name, size or options.
 func (c *Client) UpdateVM(ctx context.Context, ref string, req UpdateVMRequest) (VM, error) {
 	var out VM
-	_, err := c.call(ctx, http.MethodPatch, vmPath(ref), req, &out)
-	if err == nil && out.Firmware == "" && (req.Protected != nil || req.ISOs != nil) {
-		err = errOldVMServer
-	}
+	err := c.callRestricting(ctx, http.MethodPatch, vmPath(ref), req, &out)
 	return out, err
 }
 
@@ -476,13 +463,8 @@ func (c *Client) GetDiskImage(ctx context.Context, name string) (DiskImage, erro
 
 // CreateDiskImage creates a disk image from an uploaded file, or starts to create one from a URL or from Debian packages.
 func (c *Client) CreateDiskImage(ctx context.Context, req CreateDiskImageRequest) (DiskImage, error) {
-	if req.Checksums != "" { // a server of version 0.2 would import the file unverified
-		if _, err := c.ListCatalogImages(ctx); IsNotFound(err) {
-			return DiskImage{}, errors.New("the server does not verify checksums: upgrade it")
-		}
-	}
 	var out DiskImage
-	_, err := c.call(ctx, http.MethodPost, "/v1/images", req, &out)
+	err := c.callRestricting(ctx, http.MethodPost, "/v1/images", req, &out)
 	return out, err
 }
 

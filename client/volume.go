@@ -5,8 +5,6 @@ import (
 	"errors"
 	"net/http"
 	"net/url"
-	"path"
-	"slices"
 	"time"
 )
 
@@ -54,10 +52,6 @@ type VolumeMount struct {
 	ReadOnly bool   `json:"read_only,omitempty"`
 	// SubPath is the directory of the volume to mount, or empty for all of it. A writable mount creates it.
 	SubPath string `json:"sub_path,omitempty"`
-}
-
-func hasSubPath(mounts []VolumeMount) bool {
-	return slices.ContainsFunc(mounts, func(m VolumeMount) bool { return path.Clean(m.SubPath) != "." })
 }
 
 // CreateVolumeRequest is the body of POST /v1/volumes.

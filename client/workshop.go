@@ -2,7 +2,6 @@ package client
 
 import (
 	"context"
-	"errors"
 	"net/http"
 	"net/url"
 	"time"
@@ -187,10 +186,7 @@ func (c *Client) GetWorkshop(ctx context.Context, ref string) (Workshop, error) 
 // CreateWorkshop creates a workshop and reserves its seats.
 func (c *Client) CreateWorkshop(ctx context.Context, req CreateWorkshopRequest) (CreatedWorkshop, error) {
 	var out CreatedWorkshop
-	_, err := c.call(ctx, http.MethodPost, "/v1/workshops", req, &out)
-	if ignored := req.Egress.checkApplied(out.Egress); err == nil && ignored != nil {
-		return CreatedWorkshop{}, errors.Join(ignored, c.DeleteWorkshop(ctx, out.ID))
-	}
+	err := c.callRestricting(ctx, http.MethodPost, "/v1/workshops", req, &out)
 	return out, err
 }
 

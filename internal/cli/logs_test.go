@@ -46,8 +46,6 @@ func TestLogsOfNode(t *testing.T) {
 			_, _ = io.WriteString(w, r.URL.RawQuery)
 		case "/v1/members/cut/logs":
 			w.Header().Set("Content-Length", "9")
-		default: // as version 0.2 responds
-			http.Error(w, `{"message":"there is no operation GET /v1/members/old/logs"}`, http.StatusNotFound)
 		}
 	}))
 	defer api.Close()
@@ -62,7 +60,6 @@ func TestLogsOfNode(t *testing.T) {
 	check("logs --node n1", "follow=false&lines=100")
 	check("logs proxy --node n1 -f -n 0", "follow=true&lines=0&role=proxy")
 	check("logs --node cut", "was interrupted")
-	check("logs --node old", "the server runs a version that cannot relay logs")
 	if err := os.WriteFile("hosts.ini", []byte("[server]\nother ansible_connection=local\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}

@@ -2,12 +2,8 @@ package cli
 
 import (
 	"encoding/json"
-	"io"
-	"net/http"
-	"net/http/httptest"
 	"slices"
 	"strings"
-	"sync/atomic"
 	"testing"
 
 	"github.com/cloister-dev/cloister/client"
@@ -59,27 +55,6 @@ func TestProjects(t *testing.T) {
 		t.Errorf("projects after the delete:\n%s", out)
 	}
 	w.must("sandbox", "show", w.id) // belongs to another project, so it remains
-}
-
-// TestCreateKeyWithoutProjectSupport checks that the cluster-wide key from a server without projects is revoked.
-func TestCreateKeyWithoutProjectSupport(t *testing.T) {
-	var revoked atomic.Bool
-	old := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if r.Method == http.MethodDelete {
-			revoked.Store(r.URL.Path == "/v1/keys/key1")
-			w.WriteHeader(http.StatusNoContent)
-			return
-		}
-		w.WriteHeader(http.StatusCreated)
-		_, _ = io.WriteString(w, `{"id":"key1","name":"ada","role":"sandboxes","key":"e2b_secret"}`)
-	}))
-	defer old.Close()
-	w := newWorld(t)
-	w.env = append(slices.Clip(w.env), "E2B_API_URL="+old.URL)
-	r := w.do("key", "create", "ada", "--role", "sandboxes", "--project", "course")
-	if r.code != exitConflict || !revoked.Load() || strings.Contains(r.out, "e2b_secret") || !strings.Contains(r.err, "does not support projects") {
-		t.Errorf("%+v, revoked: %v", r, revoked.Load())
-	}
 }
 
 func TestProjectNames(t *testing.T) {

@@ -118,9 +118,6 @@ func (bc commands) create(ctx context.Context, t *target, req client.OpenBackupR
 	defer api.Close()
 	req.Passphrase = passphrase
 	content, err := api.OpenBackup(ctx, req)
-	if client.IsNotFound(err) {
-		err = &command.StateError{Err: errors.New("the running server is older than 0.3: stop it, and archive admin.key, server and, if it exists, tls in its data directory with tar")}
-	}
 	if err != nil {
 		return created{}, err
 	}

@@ -22,7 +22,7 @@ func overdueRenewal(m *client.Membership) string {
 	return ", and no server is reachable to renew it: restore the connection, or rejoin with a new token if it expired over a week ago"
 }
 
-// certificateRows lists the public certificate, and the internal ones whose renewal is overdue. Older servers cannot list certificates.
+// certificateRows lists the public certificate, and the internal ones whose renewal is overdue.
 func certificateRows(ctx context.Context, w io.Writer, api *client.Client) {
 	all, err := api.WithAccessCheck().ListCertificates(ctx) // an implicit request; a denial must not be audited
 	if err != nil {

@@ -111,9 +111,6 @@ func (cc clusterCommands) openDaemonLog(ctx context.Context, name string, q clie
 		return nil, err
 	}
 	log, err := cn.API.OpenDaemonLog(ctx, name, q)
-	if client.IsNotFound(err) && strings.HasPrefix(err.Error(), "there is no operation") { // the router of 0.2 has no error code for this
-		return nil, fmt.Errorf("the server runs a version that cannot relay logs: upgrade it; until then, `cloister logs --node %s -i hosts.ini` reads the log over SSH", name)
-	}
 	if err != nil {
 		return nil, cn.Check(err)
 	}

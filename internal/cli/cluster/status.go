@@ -72,7 +72,7 @@ type hostStatus struct {
 func printStatus(ctx context.Context, w io.Writer, api *client.Client, st client.Status) {
 	var now client.UtilizationSample
 	if st.Project == "" && st.Member == nil {
-		if samples, _ := api.GetUtilization(ctx, ""); len(samples) > 0 { // older servers have none
+		if samples, _ := api.GetUtilization(ctx, ""); len(samples) > 0 { // the row is optional
 			now = samples[len(samples)-1]
 		}
 	}
@@ -167,11 +167,6 @@ func backupRows(w io.Writer, st *client.Status) {
 	}
 	if st.Backup.Error != "" {
 		command.Row(w, "", "scheduled backups fail: "+st.Backup.Error)
-	}
-	if st.UpgradePending {
-		command.Row(w, "upgrade", "pending: sandboxes share no memory until you run `cloister upgrade --finish`")
-	} else if st.ImageFormat == 1 {
-		command.Row(w, "upgrade", "pending: pulls and builds hash whole images until you run `cloister upgrade --finish`")
 	}
 	if st.RestorePending {
 		command.Row(w, "restore", "pending: run `cloister restore finish`")

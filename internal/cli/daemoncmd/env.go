@@ -74,7 +74,6 @@ func (dc commands) environment(c *cobra.Command) (none client.LocalEnvironment, 
 		if _, err := os.Stat(join.ChoicesPath(dc.Target.DataDir)); err == nil {
 			return none, errors.New("this host has joined a cluster and has no API key: run `cloister env` on the server")
 		}
-		return none, errors.New("the running daemon is an older version: restart it")
 	}
 	if err != nil {
 		return none, cn.Check(err)

@@ -54,9 +54,9 @@ func (a iamCommands) keyCreate() *cobra.Command {
 				return err
 			}
 			req.Name, req.TTLSeconds = args[0], int64(ttl/time.Second)
-			k, err := createKey(c.Context(), cn, req, a.Target.Project)
+			k, err := cn.API.CreateKey(c.Context(), req)
 			if err != nil {
-				return err
+				return cn.Check(err)
 			}
 			return a.Print(k, func(w io.Writer) {
 				command.Row(w, k.Secret)
@@ -119,28 +119,6 @@ func checkKeyFlags(c *cobra.Command, req client.CreateKeyRequest, ttl time.Durat
 		return &command.UsageError{Err: fmt.Errorf("ttl %s: must be at least 1s, or 0 for no expiry", ttl)}
 	}
 	return nil
-}
-
-// createKey creates a key. An old server ignores roles, grants or projects and creates an unrestricted key, which createKey revokes.
-func createKey(ctx context.Context, cn *clientconn.Conn, req client.CreateKeyRequest, project string) (client.CreatedKey, error) {
-	k, err := cn.API.CreateKey(ctx, req)
-	var feature, flag string
-	switch {
-	case err != nil:
-		return k, cn.Check(err)
-	case req.Role != "" && k.Role == "":
-		feature, flag = "roles", "--role"
-	case len(req.May) > 0 && len(k.May) == 0:
-		feature, flag = "grants", "--may"
-	case project != "" && project != command.DefaultProject && k.Project != project:
-		feature, flag = "projects", "--project"
-	default:
-		return k, nil
-	}
-	if err := cn.API.RevokeKey(ctx, k.ID); err != nil {
-		return client.CreatedKey{}, fmt.Errorf("this server version does not support %s, and created a key with full access; revoke it with `cloister key revoke %s`: %w", feature, k.ID, cn.Check(err))
-	}
-	return client.CreatedKey{}, &command.StateError{Err: fmt.Errorf("this server version does not support %s for keys, so no key was created: upgrade the server, or omit %s", feature, flag)}
 }
 
 func (a iamCommands) keyList() *cobra.Command {

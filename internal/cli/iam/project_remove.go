@@ -139,7 +139,7 @@ func projectResources(ctx context.Context, in *client.Client, project string) ([
 		}
 	}
 	workshops, err := in.ListWorkshops(ctx)
-	if err != nil && !client.IsNotFound(err) { // older servers have no workshops
+	if err != nil {
 		return nil, err
 	}
 	for _, w := range workshops {

@@ -143,7 +143,7 @@ func Welcome(ctx context.Context, a *command.App, cn *clientconn.Conn, st client
 	ports, overlay, domain := commands{a}.clusterPort()
 	own := len(ports)
 	cfg := daemoncmd.TargetSettings(a)
-	if list, _ := cn.API.ListServers(ctx); len(list.Servers) > 1 { // a server of version 0.2 has no list
+	if list, _ := cn.API.ListServers(ctx); len(list.Servers) > 1 { // the row is optional
 		ports = append(serverPorts(list.Servers, cfg.StoreAddr), ports[1:]...)
 	}
 	for _, n := range nodes {

@@ -64,7 +64,7 @@ func (ic commands) upgradeCommand() *cobra.Command {
 	c.Flags().BoolVar(&f.noBackup, "no-backup", false, "do not back up the server to backup-to first")
 	daemoncmd.WaitCommandsFlag(c, &f.waitCommands)
 	healthTimeoutFlag(c, &f.healthTimeout)
-	c.Flags().BoolVar(&f.finish, "finish", false, "start writing this release's checkpoint and image formats, which earlier releases cannot fully use")
+	c.Flags().BoolVar(&f.finish, "finish", false, "start writing formats that the previous release cannot read; 0.7 has none")
 	c.MarkFlagsOneRequired("to", "finish")
 	c.MarkFlagsMutuallyExclusive("finish", "to")
 	c.MarkFlagsMutuallyExclusive("finish", "dry-run")
@@ -210,6 +210,6 @@ func (ic commands) finishUpgrade(ctx context.Context) error {
 		return err
 	}
 	return ic.Print(map[string]int{"checkpoint_format": types.CheckpointFormat, "image_format": types.ImageFormat}, func(w io.Writer) {
-		command.Row(w, "the upgrade is finished: new checkpoints share memory, and pulls hash only new data")
+		command.Row(w, "the upgrade is finished")
 	})
 }

@@ -43,9 +43,9 @@ func DrainList(ctx context.Context, a *command.App, node string, req client.Drai
 		all = slices.DeleteFunc(all, func(s client.Sandbox) bool {
 			return !slices.Contains(plan, client.DrainStep{Kind: "sandbox", ID: s.ID, Action: "move"})
 		})
-	case !client.IsNotFound(err) && !client.IsDenied(err) || req.All:
+	case !client.IsDenied(err) || req.All:
 		return cn.Check(err)
-	default: // the server is older than 0.4, or the caller may only view nodes
+	default: // the caller may only view nodes
 		if notes, err = drainNotes(ctx, cn.API, n.ID, all, req.Force); err != nil {
 			notes = append(notes, "warning: the plan may lack VMs or volumes: "+err.Error())
 		}

@@ -4,9 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net/http"
 	"slices"
-	"time"
 
 	"github.com/spf13/cobra"
 
@@ -50,7 +48,9 @@ func (sc sandboxCommands) sandboxRestart() *cobra.Command {
 			case outdated:
 				return sc.restartOutdated(c.Context(), yes)
 			}
-			return sc.each(c.Context(), ids, func(cn *clientconn.Conn, id string) (client.Sandbox, error) { return restart(c.Context(), cn.API, id) })
+			return sc.each(c.Context(), ids, func(cn *clientconn.Conn, id string) (client.Sandbox, error) {
+				return cn.API.RestartSandbox(c.Context(), id)
+			})
 		},
 	}
 	res.add(c, "unchanged")
@@ -83,50 +83,6 @@ func (sc sandboxCommands) restartOutdated(ctx context.Context, yes bool) error {
 		}
 	}
 	return sc.each(ctx, ids, func(cn *clientconn.Conn, id string) (client.Sandbox, error) {
-		return restart(ctx, cn.API.WithProject(projects[id]), id)
+		return cn.API.WithProject(projects[id]).RestartSandbox(ctx, id)
 	})
-}
-
-// restart boots a sandbox from its files, and returns it to the state that it was in.
-func restart(ctx context.Context, api *client.Client, id string) (client.Sandbox, error) {
-	after, err := api.RestartSandbox(ctx, id)
-	if e, ok := errors.AsType[*client.APIError](err); ok && (e.StatusCode == http.StatusNotFound || e.StatusCode == http.StatusNotImplemented) {
-		return restartInSteps(ctx, api, id)
-	}
-	return after, err
-}
-
-// restartInSteps is restart for a server before 0.5, or a node before 0.4.
-func restartInSteps(ctx context.Context, api *client.Client, id string) (client.Sandbox, error) {
-	before, err := api.GetSandbox(ctx, id)
-	switch {
-	case err != nil:
-		return before, err
-	case before.PausedKind == keepFiles: // its next resume is a restart
-		return before, nil
-	case before.State == statePaused:
-		if _, err := api.ResumeSandbox(ctx, id, client.ResumeSandboxRequest{Cold: true}); err != nil {
-			return before, err
-		}
-		return api.PauseSandbox(ctx, id, keepMemory)
-	}
-	if _, err := api.PauseSandbox(ctx, id, keepFiles); err != nil {
-		return before, err
-	}
-	after, err := api.ResumeSandbox(ctx, id, client.ResumeSandboxRequest{Cold: true, TimeoutSeconds: secondsLeft(&before)})
-	if err != nil {
-		err = errors.Join(err, fmt.Errorf("sandbox %s is paused with its files: `cloister sandbox resume %s` boots it", id, id))
-	}
-	return after, err
-}
-
-// secondsLeft returns the resume timeout that preserves a running sandbox's deadline.
-func secondsLeft(s *client.Sandbox) int64 {
-	switch {
-	case s.EndAt.IsZero():
-		return wireSeconds(0)
-	case s.IdleTimeout:
-		return 0 // use the sandbox's original timeout
-	}
-	return wireSeconds(max(time.Until(s.EndAt), time.Second))
 }

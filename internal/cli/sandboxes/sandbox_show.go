@@ -56,7 +56,7 @@ func (sc sandboxCommands) printSandbox(ctx context.Context, cn *clientconn.Conn,
 		if s.EndedAt.IsZero() {
 			return
 		}
-		if r, err := cn.API.GetSandboxRecord(ctx, id); err == nil { // an older server has none
+		if r, err := cn.API.GetSandboxRecord(ctx, id); err == nil { // a new sandbox has none yet
 			measuredRows(w, &r)
 		}
 	})

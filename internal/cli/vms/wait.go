@@ -9,7 +9,6 @@ import (
 
 	"github.com/cloister-dev/cloister/client"
 	"github.com/cloister-dev/cloister/internal/cli/command"
-	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/lib/retry"
 	"github.com/cloister-dev/cloister/internal/rpc/clientconn"
 )
@@ -54,13 +53,6 @@ func (vc commands) withWait(c *cobra.Command) *cobra.Command {
 // autostartTimeout limits the wait for the start of an interrupted VM, because its node may stay evacuated.
 const autostartTimeout = time.Minute
 
-// interrupted reports whether a VM was shut down with its host, and will be started again.
-func interrupted(v *client.VM) bool {
-	s := types.VMStatus{State: types.VMState(v.State), Reason: v.Reason, Cause: types.Cause(v.Cause), Interrupted: v.Interrupted}
-	s.ConvertLegacy()
-	return s.Interrupted
-}
-
 func awaitReady(ctx context.Context, cn *clientconn.Conn, name string) error {
 	for start := time.Now(); ; {
 		v, err := cn.API.GetVM(ctx, name)
@@ -68,7 +60,7 @@ func awaitReady(ctx context.Context, cn *clientconn.Conn, name string) error {
 		case err != nil || v.Readiness == "ready":
 			return err
 		case v.Readiness == "booting" || v.State == "creating" || v.State == "stopping":
-		case interrupted(&v) && time.Since(start) < autostartTimeout:
+		case v.Interrupted && time.Since(start) < autostartTimeout:
 		case v.Readiness == "no_agent":
 			return &command.StateError{Err: fmt.Errorf("VM %s is running, but has no guest agent: check its screen with `cloister vm vnc %s`", v.Name, v.Name)}
 		case v.State == "running":

@@ -77,7 +77,7 @@ func (wc commands) create() *cobra.Command {
 }
 
 // checkCapacity warns if the seats do not all fit. A dry run prints the result, and fails in that case. Other callers ignore the error,
-// because older servers lack the check.
+// because the create reports it.
 func (wc commands) checkCapacity(ctx context.Context, cn *clientconn.Conn, req *client.CreateWorkshopRequest, dryRun bool) error {
 	found, err := cn.API.CheckWorkshopCapacity(ctx, client.WorkshopCapacityRequest{
 		Template: req.Template, Image: req.Image, CPUs: req.CPUs, MemoryBytes: req.MemoryBytes, DiskBytes: req.DiskBytes, Places: cmp.Or(req.Places, len(req.People)),
