@@ -20,7 +20,6 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
-	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/image/tree"
 )
 
@@ -103,7 +102,7 @@ func churn(ctx context.Context, s *Store, refs []string, report func(Progress)) 
 }
 
 func churnForever(s *Store, refs []string) {
-	for s.SetFormat(types.ImageFormat); ; {
+	for {
 		_, _ = churn(context.Background(), s, refs, func(p Progress) {
 			if p.Message != "" {
 				_, _ = fmt.Fprintln(os.Stdout, p.Message)

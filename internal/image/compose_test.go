@@ -122,7 +122,7 @@ func TestCompose(t *testing.T) {
 		t.Fatal(err)
 	}
 	want := store.Image{
-		Digest: img.Digest, Bytes: img.Bytes, GuestDigest: under.GuestDigest, CreatedAt: img.CreatedAt,
+		Digest: img.Digest, Bytes: img.Bytes, Chunked: true, GuestDigest: under.GuestDigest, CreatedAt: img.CreatedAt,
 		Base: under.Digest, Layers: []string{one, two}, Stacked: []store.LayerInfo{{Digest: one, Bytes: 3072}, {Digest: two, Bytes: 3072}}, Added: img.Added,
 	}
 	if diff := cmp.Diff(want, img); diff != "" {

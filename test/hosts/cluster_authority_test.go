@@ -1,7 +1,6 @@
 package hosts_test
 
 import (
-	"context"
 	"crypto/tls"
 	"errors"
 	"fmt"
@@ -220,44 +219,4 @@ func (k *callProber) tryProtocols(host, address string, conf *tls.Config) {
 		}
 		_ = conn.Close()
 	}
-}
-
-// TestGrantsDuringAnUpgrade moves a sandbox in an upgraded cluster of 0.4, before and after the upgrade is finished.
-func TestGrantsDuringAnUpgrade(t *testing.T) {
-	t.Parallel()
-	c := harness.NewCluster(t, harness.Shape{Nodes: 2, Programs: []string{workloadDir}, Program: harness.Release(t, harness.Release04)})
-	l, old, current := recoveryLab{c, t}, c.Nodes[0], c.Nodes[1]
-	upgradeStopped(t, c)
-	id := l.start(current, nil)
-	moveOff := func(m *harness.Machine) {
-		drain(t, c, m)
-		uncordon(t, c, m)
-		if s, err := c.Client().GetSandbox(t.Context(), id); err != nil || s.State != "running" || c.Machine(s.NodeID) == m {
-			t.Fatalf("after the drain of %s: %+v, %v", m.Name, s, err)
-		}
-	}
-	moveOff(current)
-	moveOff(old)
-
-	l.cli("sandbox", "pause", id)
-	saved, _ := filepath.Glob(filepath.Join(current.DataDir(), "node", "snapshots", "pause-"+id+"-*"))
-	identity, err := auth.OpenIdentity(filepath.Join(old.DataDir(), "identity"))
-	if err != nil || len(saved) == 0 {
-		t.Fatalf("the checkpoints %v, %v", saved, err)
-	}
-	source := mustNode(t, c, current)
-	to := link.Endpoint{Node: types.NodeID(source.ID), Address: (&diskCopyClient{at: old}).forward(t, source.Address)}
-	peer := link.NewNodeDialer(link.NodeDialerConfig{TLS: identity.ClientTLS}).ArtifactClient(to)
-	defer peer.CloseIdleConnections()
-	wantStatus := func(want int) {
-		c.Wait(fmt.Sprint("status ", want, " without a grant"), func(ctx context.Context) bool {
-			got, _ := statusAt(ctx, peer, link.BaseURL+"/checkpoints/"+filepath.Base(saved[0])+"?from=0")
-			return got == want
-		})
-	}
-	wantStatus(http.StatusOK)
-	l.cli("upgrade", "--finish")
-	wantStatus(http.StatusForbidden)
-	l.cli("sandbox", "resume", id)
-	moveOff(current)
 }

@@ -154,56 +154,6 @@ func TestImageSetOnQEMU(t *testing.T) {
 	set.start(c, "sibling", "engine", "qemu")
 }
 
-// TestImageSetUpgrade builds siblings with 0.4, and before and after the upgrade is finished. It then damages one.
-func TestImageSetUpgrade(t *testing.T) {
-	t.Parallel()
-	c := harness.NewCluster(t, harness.Shape{AllInOne: true, Nodes: 1, Disk: "8G", XFS: true, Program: harness.Release(t, harness.Release04)})
-	server, node := c.Server, c.Nodes[0]
-	set := newImageSet(t, server)
-	build := func(name string) (chunked bool) {
-		mustRun(t, server, "node", "cordon", node.Name)
-		set.build(c, name, "--bare")
-		uncordon(t, c, node)
-		record, err := os.ReadFile(imageDir(t, c, server, name) + "/image.json")
-		if err != nil {
-			t.Fatal(err)
-		}
-		return strings.Contains(string(record), `"chunked": true`)
-	}
-	build("old")
-	paused := set.startOn(c, "old", server)
-	mustRun(t, server, "sandbox", "pause", paused)
-
-	upgradeStopped(t, c)
-	if build("mixed") {
-		t.Error("an image has the new format before the upgrade is finished")
-	}
-	set.startOn(c, "mixed", node)
-	hasAll(t, mustRun(t, server, "status"), 0, 0, "hash whole images")
-	mustRun(t, server, "upgrade", "--finish")
-	upgradeHost(t, c, server) // the format must survive a restart
-
-	if !build("newer") || !build("newest") {
-		t.Error("an image has the old format after the upgrade")
-	}
-	set.startOn(c, "newer", node)
-	before := fetchedBytes(t, node)
-	mustRun(t, server, "sandbox", "kill", set.startOn(c, "newest", node))
-	if moved := fetchedBytes(t, node) - before; moved > setBytes/4 {
-		t.Errorf("the second node fetched %d bytes of a sibling", moved)
-	}
-	mustRun(t, server, "sandbox", "resume", paused)
-	set.check(c, paused, "old")
-	if err := addFile(t.Context(), c.Client(), "old", "child"); err != nil {
-		t.Errorf("build on an image of 0.4: %v", err)
-	}
-
-	damageImage(t, imageDir(t, c, node, "newest"))
-	upgradeHost(t, c, node)
-	c.Wait("the scrub", func(context.Context) bool { return len(node.LogLines("image damaged", 1)) > 0 })
-	set.startOn(c, "newest", node)
-}
-
 // imageDir returns where a host stores the image of a template.
 func imageDir(t *testing.T, c *harness.Cluster, m *harness.Machine, template string) string {
 	t.Helper()

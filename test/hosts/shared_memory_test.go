@@ -2,7 +2,6 @@ package hosts_test
 
 import (
 	"context"
-	"os"
 	"path/filepath"
 	"slices"
 	"strconv"
@@ -77,36 +76,6 @@ func TestSharedMemory(t *testing.T) {
 	awaitWork(t, c.Server, source.ID)
 	if got, sent := mappedFiles(node, source.ID), loggedBytes(t, "sandbox received", 1, node); !slices.Equal(got, files) || sent >= workloadMiB<<20 {
 		t.Errorf("the move sent %d bytes, and the sandbox maps %q; want it to map %q", sent, got, files)
-	}
-}
-
-// TestUpgradeFinish checks that the cluster of an old release shares memory once its upgrade is finished.
-func TestUpgradeFinish(t *testing.T) {
-	old := harness.Release(t, harness.Release02)
-	c := harness.NewCluster(t, harness.Shape{AllInOne: true, Nodes: 1, Programs: []string{workloadDir}, Program: old})
-	server, node := c.Server, c.Nodes[0]
-	box := pinnedSandbox(t, c, "", server)
-	work(t, c, server, box.ID)
-	pauseAcross := func(program string, hosts ...*harness.Machine) {
-		t.Helper()
-		mustRun(t, server, "sandbox", "pause", box.ID)
-		for _, m := range hosts {
-			m.Signal(os.Interrupt)
-			m.Use(program)
-			m.Again()
-		}
-		persist(t, func(ctx context.Context) (client.Sandbox, error) {
-			return c.Client().ResumeSandbox(ctx, box.ID, client.ResumeSandboxRequest{TimeoutSeconds: 600})
-		})
-		awaitWork(t, server, box.ID)
-	}
-	pauseAcross(harness.Binary(t), server, node)
-	hasAll(t, mustRun(t, server, "status"), 0, 0, "cloister upgrade --finish")
-	c.Wait("the upgrade to finish", func(context.Context) bool { _, code := try(t, server, "upgrade", "--finish"); return code == 0 })
-	pauseAcross(harness.Binary(t), server) // the format must survive a restart
-	pauseAcross("")
-	if len(mappedFiles(server, box.ID)) == 0 || persist(t, c.Client().GetStatus).UpgradePending {
-		t.Error("the sandbox maps no checkpoint after the upgrade was finished")
 	}
 }
 

@@ -287,11 +287,10 @@ func upgradeParts() []part {
 			tier: tierFull, paths: []string{"test/hosts", "test/hosts/systemd"}, weight: twoCPUs, timeout: time.Hour,
 			tests: []string{
 				"TestRolloutOnOneHost", "TestRolloutOfACluster", "TestRolloutNoticesLostSandbox", "TestRolloutSkipsHosts", "TestRolloutOfUnits",
-				"TestInstallRollsBack", "TestInstallRollsBackUnits", "TestUpgradeFinish", "TestGVisorUpdate",
+				"TestInstallRollsBack", "TestInstallRollsBackUnits", "TestGVisorUpdate",
 				"TestReleasedClusterGrows", "TestInstallGrowsReleasedCluster", "TestRolloutSurvivesPowerLoss",
 				"TestOlderDataOpens", "TestOlderObjectsOpen", "TestOlderClustersOpen",
 				"TestReleasedSandboxesFollowNameServers", "TestLeanBinaryStrandsNothing",
-				"TestImageSetUpgrade", "TestGrantsDuringAnUpgrade",
 			},
 		},
 	}

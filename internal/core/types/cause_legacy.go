@@ -2,10 +2,10 @@ package types
 
 import "strings"
 
-// Sandboxes have a Cause since 0.5. VMs have one since 0.6, and cordons an owner. This file derives them from the reasons of earlier
-// releases, and is the only code that interprets a reason.
+// Sandboxes have a Cause since 0.5. VMs have one since 0.6, and cordons an owner. This file derives them from the reasons in the
+// stored records of earlier releases, and is the only code that interprets a reason.
 
-// The reasons that those releases interpret. They must be written unchanged as long as such hosts or clients are supported.
+// The reasons that stored records of those releases have in place of a cause.
 const (
 	// ReasonFrozen and ReasonLowMemory start the reason of a sandbox.
 	ReasonFrozen    = "frozen: "
@@ -85,7 +85,7 @@ func (s *VMStatus) ConvertLegacy() {
 	}
 }
 
-// OrLegacy returns o, or the owner of a cordon for which an earlier release has stored or sent only the reason.
+// OrLegacy returns o, or the owner of a cordon for which an earlier release has stored only the reason.
 func (o CordonOwner) OrLegacy(reason string) CordonOwner {
 	switch {
 	case o != "":

@@ -21,21 +21,12 @@ const (
 	OldestRelease = "0.6.0"
 	// AgentLevel is the level of the newest change to the guest agent for which operators should update their templates.
 	AgentLevel Level = 7
-	// ClusterLevel is the level of the newest feature that needs a finished upgrade.
+	// ClusterLevel is the level of the newest format that needs a finished upgrade. Every supported release reads it.
 	ClusterLevel Level = 5
 )
 
 // Feature is something that the hosts of some supported release lack.
 type Feature uint8
-
-// The features that need a finished upgrade, because they rule out a return to an older release. Cluster.Allows checks them.
-const (
-	FeatureIncrementalCheckpoints Feature = iota + 15
-	FeatureBucketImages
-	FeatureChunkDigests
-	FeatureGrants
-	FeatureHiddenImageNames
-)
 
 // The features of nodes. Append new ones: records store their numbers, and those of older records have other meanings.
 const (
@@ -52,12 +43,6 @@ var features = [...]struct {
 	level   Level
 	without string
 }{
-	FeatureIncrementalCheckpoints: {3, "cannot read checkpoints that share files"},
-	FeatureBucketImages:           {3, "cannot fetch an evicted image from the bucket"},
-	FeatureChunkDigests:           {5, "cannot fetch an image by the digest of its chunk list"},
-	FeatureGrants:                 {5, "presents no grants to its peers"},
-	FeatureHiddenImageNames:       {5, "cannot fetch an image whose name in the bucket hides its digest"},
-
 	FeatureDockerService: {7, "cannot start Docker without the image's other services"},
 	FeatureGPUs:          {7, "knows no GPUs"},
 	FeatureModifiers:     {7, "expands only the modifiers :- and :+"},
@@ -90,29 +75,6 @@ func (n *Node) Require(f Feature) error {
 func ErrTooOld(version string) error {
 	return errdefs.Deniedf("this host runs version %.64q, and the server works only with %s or later: install the server's version on it and restart it. "+
 		"To upgrade a whole cluster, first upgrade all hosts to %[2]s, or stop every daemon, replace every binary and start the servers first", version, OldestRelease)
-}
-
-// Formats returns the checkpoint format and the image format that a cluster of the level writes.
-func (l Level) Formats() (checkpoints, images int64) {
-	checkpoints, images = 1, 1
-	if l.Has(FeatureIncrementalCheckpoints) {
-		checkpoints = CheckpointFormat
-	}
-	if l.Has(FeatureChunkDigests) {
-		images = ImageFormat
-	}
-	return checkpoints, images
-}
-
-// FinishedLevelOf returns the finished level of a cluster whose store has only these formats, as before 0.6.
-func FinishedLevelOf(checkpoints, images int64) Level {
-	switch {
-	case images > 1:
-		return FeatureChunkDigests.Level()
-	case checkpoints > 1:
-		return FeatureIncrementalCheckpoints.Level()
-	}
-	return 0
 }
 
 // Features is a set of features.

@@ -26,11 +26,3 @@ func TestNeedsOfEarlierReleasesAreMet(t *testing.T) {
 		}
 	}
 }
-
-func TestFinishedLevelOfFormats(t *testing.T) {
-	for level, want := range map[Level][2]int64{0: {1, 1}, 3: {2, 1}, 5: {2, 2}} {
-		if checkpoints, images := level.Formats(); [2]int64{checkpoints, images} != want || FinishedLevelOf(checkpoints, images) != level {
-			t.Errorf("level %d has the formats %d and %d; want %v", level, checkpoints, images, want)
-		}
-	}
-}

@@ -47,7 +47,7 @@ func nextAction(n *client.Node, unschedulable bool, guard *object, version strin
 	switch {
 	case unschedulable && !n.Cordoned:
 		return cordon
-	case !unschedulable && n.Cordoned && types.CordonOwner(n.CordonOwner).OrLegacy(n.CordonReason) == types.CordonKubernetes:
+	case !unschedulable && n.Cordoned && n.CordonOwner == cordonOwner:
 		return uncordon
 	case evicted && !unschedulable, guard != nil && !evicted && guard.Status.Phase == "Failed":
 		return deleteGuard

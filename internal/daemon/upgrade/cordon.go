@@ -33,7 +33,7 @@ func Cordon(ctx context.Context, api *client.Client, id string) error {
 
 // HasCordoned reports whether an upgrade has cordoned a node. The next run uncordons such nodes after an interruption.
 func HasCordoned(n client.Node) bool {
-	return n.Cordoned && types.CordonOwner(n.CordonOwner).OrLegacy(n.CordonReason) == types.CordonUpgrade
+	return n.Cordoned && types.CordonOwner(n.CordonOwner) == types.CordonUpgrade
 }
 
 // Uncordon undoes every Cordon.

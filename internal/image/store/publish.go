@@ -45,11 +45,8 @@ func (s *Store) Write(ctx context.Context, dir string, img *Image, c Contents) e
 	if err == nil {
 		err = errors.Join(out.Finish(ctx), durable.Create(filepath.Join(dir, chunksFile), out.list.encode(), 0o600))
 	}
-	img.Digest, img.Chunked = out.list.digest(), s.chunkDigests.Load()
+	img.Digest, img.Chunked = out.list.digest(), true
 	img.Added = min(img.Bytes, img.Added+out.added)
-	if err == nil && !img.Chunked {
-		img.Digest, err = hashWholeFile(ctx, f)
-	}
 	return errors.Join(err, f.Close())
 }
 

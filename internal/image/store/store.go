@@ -27,7 +27,6 @@ import (
 	"time"
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
-	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/image/tree"
 	"github.com/cloister-dev/cloister/internal/lib/diskclaim"
 	"github.com/cloister-dev/cloister/internal/lib/sparse"
@@ -58,8 +57,8 @@ type Store struct {
 	cfg     Config
 	log     *slog.Logger
 	catalog catalog
-	// chunkDigests names new images by their chunk lists. reflinks caches a successful probe of the file system.
-	chunkDigests, reflinks atomic.Bool
+	// reflinks caches a successful probe of the file system.
+	reflinks atomic.Bool
 	// suspected wakes Scrub.
 	suspected chan struct{}
 	// recordMu serializes adding, replacing and removing images.
@@ -80,9 +79,6 @@ func New(cfg Config) (*Store, error) {
 	}
 	return s, nil
 }
-
-// SetFormat selects the format of new images. The default is 1.
-func (s *Store) SetFormat(format int64) { s.chunkDigests.Store(format >= types.ImageFormat) }
 
 // HasReflinks reports whether images share their blocks. It probes again after a failure, which a full disk can cause.
 func (s *Store) HasReflinks() bool {

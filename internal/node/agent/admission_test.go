@@ -44,6 +44,7 @@ func withCluster(t *testing.T, nodes, perNode int, test func(c *realCluster)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		c := &realCluster{t: t, peers: newPeerNetwork(), Cluster: servertest.NewCluster(t, func(cfg *server.Config) { cfg.Policy.MaxCreating = 1000 })}
+		c.peers.granted = true
 		c.Server.Cluster.Nodes.Remove(c.Node.ID)
 		err := c.Templates.Records.CreateTemplate(t.Context(), types.Template{
 			ID: "small0template0id000", Kind: types.TemplateBuilt, Names: []string{"small"}, Public: true, Tags: map[string]types.Tag{types.DefaultTag: {BuildID: "one"}},

@@ -43,15 +43,15 @@ type Agent struct {
 	egressFilter egressFilter
 	servers      []*reporter // the first is the primary
 
-	memoryGauge          warmpool.Gauge
-	used                 *hostinfo.Meter
-	acked                atomic.Int64              // the last change that the server has acknowledged
-	withdrawals          atomic.Int64              // counts the damaged checkpoints and images that the node has stopped listing
-	stopping             atomic.Bool               // this process is shutting down
-	cordoned             atomic.Bool               // the server schedules no new sandboxes on the node
-	serverHonorsProjects atomic.Bool               // the server sends only the data of cfg.Projects
-	serverExpiryUntil    atomic.Pointer[time.Time] // until when a server enforces sandbox timeouts; nil if none has claimed to
-	denial               atomic.Pointer[string]    // why the primary server has denied the last registration
+	memoryGauge       warmpool.Gauge
+	used              *hostinfo.Meter
+	acked             atomic.Int64              // the last change that the server has acknowledged
+	withdrawals       atomic.Int64              // counts the damaged checkpoints and images that the node has stopped listing
+	stopping          atomic.Bool               // this process is shutting down
+	cordoned          atomic.Bool               // the server schedules no new sandboxes on the node
+	registered        atomic.Bool               // the server knows cfg.Projects, and sends only their data
+	serverExpiryUntil atomic.Pointer[time.Time] // until when a server enforces sandbox timeouts; nil if none has claimed to
+	denial            atomic.Pointer[string]    // why the primary server has denied the last registration
 }
 
 // New returns an Agent. It starts no goroutines.
@@ -108,7 +108,7 @@ func assemble(cfg Config, d *Deps) *Agent {
 		Node: rg.node, Sandboxes: artifactUsers{rg}, Journal: d.Journal, Images: d.Images, Checkpoints: d.Snapshots, Log: d.Logger,
 	})
 	a.artifacts.Transfers = transfer.New(transfer.Config{
-		Node: rg.node, Images: d.Images, Checkpoints: d.Snapshots, Peers: d.Peers, MemberOf: d.MemberOf, Bucket: d.Bucket, Holds: &a.artifacts.Holds, Incremental: a.guests.incremental.Load,
+		Node: rg.node, Images: d.Images, Checkpoints: d.Snapshots, Peers: d.Peers, MemberOf: d.MemberOf, Bucket: d.Bucket, Holds: &a.artifacts.Holds,
 		Needed: a.artifacts.RecordImage, Retains: a.retainsImage, Settings: rg.moveManifestFor, Sentries: d.Sentries, SentryOf: a.guests.sentryOf, Logger: d.Logger,
 		Admit: rg.checkCheckpoint,
 	})

@@ -325,8 +325,6 @@ func (*fakeImages) Inspect(_ context.Context, _ string, read func(*tree.Tree) er
 	return read(tree.New(tree.DefaultLimits()))
 }
 
-func (*fakeImages) SetFormat(int64) {}
-
 func (*fakeImages) Scrub(context.Context, func(string)) {}
 
 func (*fakeImages) Damages(context.Context) int { return 0 }

@@ -36,7 +36,7 @@ func (sv *saver) saveCheckpoint(ctx context.Context, in *instance, id string, sp
 	if spec.Kind == engine.SaveMemory {
 		defer sv.guests.protectOpenFiles(ctx, in, id)()
 	}
-	spec.Dir, spec.Incremental = st.Dir(), sv.guests.incremental.Load()
+	spec.Dir, spec.Incremental = st.Dir(), true
 	saved, err := sv.guests.save(ctx, in, spec)
 	sv.guests.stayFrozen(ctx, in)
 	if err != nil {

@@ -237,7 +237,6 @@ func TestContainerRejectsTheDiskOfAVM(t *testing.T) {
 	})
 }
 
-// The fake server is one that knows no dedicated nodes.
 func TestDedicatedNodeRejectsOtherProjects(t *testing.T) {
 	bubble(t, func(m *testHost) {
 		ctx, n := m.t.Context(), m.bootContainers()
@@ -252,11 +251,13 @@ func TestDedicatedNodeRejectsOtherProjects(t *testing.T) {
 				m.t.Errorf("%s: got %v", name, err)
 			}
 		}
+		synctest.Wait()
+		n.registered.Store(false)
 		_, fetchErr := n.Fetch(ctx, &agentv1.FetchRequest{CheckpointId: "replica", Replica: true})
 		_, uploadErr := n.PutFile(ctx, &agentv1.PutFileRequest{Hash: "h1"})
 		_, recoverErr := n.Receive(ctx, &agentv1.ReceiveRequest{CheckpointId: "replica"})
 		for name, err := range map[string]error{"fetch": fetchErr, "upload": uploadErr, "recovery": recoverErr} {
-			if err == nil || !strings.Contains(err.Error(), "upgrade the servers") {
+			if err == nil || !strings.Contains(err.Error(), "has not registered") {
 				m.t.Errorf("%s: got %v", name, err)
 			}
 		}

@@ -40,18 +40,14 @@ func TestFetchSkipsDamagedCopy(t *testing.T) {
 
 func TestDamagedCheckpointIsNotStored(t *testing.T) {
 	const id = "pause-s-1-a"
-	for _, format := range []int64{0, types.CheckpointFormat} {
-		b, m := newBucket(t), newTestHost(t)
-		m.bucket = b
-		m.server.format.Store(format)
-		n, _, w := pair(m, newTestHost(t), 2)
-		n.eventually("the format", func() bool { return n.guests.incremental.Load() == (format > 0) })
-		n.createWithPages(id, w.image)
-		n.damagePages(id)
-		_, err := n.Store(t.Context(), &agentv1.StoreRequest{CheckpointId: id})
-		if heads, _ := b.List(t.Context(), "checkpoints/"+id+"/head.json"); err == nil || !strings.Contains(err.Error(), "damaged") || len(heads) > 0 {
-			t.Errorf("format %d: got %v and %q; want an error that names the damage, and no checkpoint", format, err, heads)
-		}
+	b, m := newBucket(t), newTestHost(t)
+	m.bucket = b
+	n, _, w := pair(m, newTestHost(t), 2)
+	n.createWithPages(id, w.image)
+	n.damagePages(id)
+	_, err := n.Store(t.Context(), &agentv1.StoreRequest{CheckpointId: id})
+	if heads, _ := b.List(t.Context(), "checkpoints/"+id+"/head.json"); err == nil || !strings.Contains(err.Error(), "damaged") || len(heads) > 0 {
+		t.Errorf("got %v and %q; want an error that names the damage, and no checkpoint", err, heads)
 	}
 }
 

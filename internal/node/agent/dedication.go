@@ -12,17 +12,17 @@ import (
 )
 
 // A node with the container engine is dedicated to the projects that may use it, because an escape from a container reaches everything on
-// the host. The server sends it nothing else. The node checks that too, because an earlier server knows no such nodes.
+// the host. The server sends it nothing else. The node checks that too.
 
 // CheckProject returns ErrExhausted for a project that the node does not serve.
 func (rg *registry) CheckProject(p types.Project) error { return rg.cfg.Projects.Check(p) }
 
 // CheckServer returns ErrUnavailable if the node must not accept data whose project it cannot tell, such as an image or an upload.
 func (a *Agent) CheckServer() error {
-	if len(a.cfg.Projects) == 0 || a.serverHonorsProjects.Load() {
+	if len(a.cfg.Projects) == 0 || a.registered.Load() {
 		return nil
 	}
-	return errdefs.Unavailablef("node %s has container-projects, and is not registered with a server that supports this setting: upgrade the servers, or retry", a.cfg.Name)
+	return errdefs.Unavailablef("node %s has container-projects, and has not registered with a server yet: retry", a.cfg.Name)
 }
 
 // checkSandbox returns an error unless the node may run a project's sandbox on an engine.
@@ -73,12 +73,7 @@ func (a *Agent) PutFile(ctx context.Context, req *agentv1.PutFileRequest) (*agen
 
 // PutVolume creates or attaches a volume of a project that the node serves.
 func (a *Agent) PutVolume(ctx context.Context, req *agentv1.PutVolumeRequest) (*agentv1.PutVolumeResponse, error) {
-	name := req.GetVolume().GetProject()
-	err := a.CheckProject(types.ParseProject(name))
-	if name == "" { // from a server before 0.3
-		err = a.CheckServer()
-	}
-	if err != nil {
+	if err := a.CheckProject(types.ParseProject(req.GetVolume().GetProject())); err != nil {
 		return nil, err
 	}
 	return a.Manager.PutVolume(ctx, req)

@@ -81,7 +81,7 @@ func (gs *guests) trustEgressCA(ctx context.Context, in *instance) error {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	ca, _ := gs.egressCA.Load().(string)
-	if ca == "" { // the server runs an earlier version
+	if ca == "" { // the node has not registered yet
 		return nil
 	}
 	r := in.record()

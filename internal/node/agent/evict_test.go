@@ -138,7 +138,7 @@ func TestEvictionSparesImage(t *testing.T) {
 		"only itself":                    func(s scene) { s.req.Peers = s.w.add(s.n) },
 		"one peer named twice":           func(s scene) { s.req.Peers, s.req.Copies = s.w.add(s.keeper, s.keeper), 2 },
 		"a disconnected node":            func(s scene) { clear(s.w.nodes) },
-		"an old peer":                    func(s scene) { s.w.wrap = asOldRelease },
+		"a peer that does not confirm":   func(s scene) { s.w.wrap = wholeImagesOnly },
 		"a cordoned peer":                func(s scene) { s.keeper.m.server.cordon(true); <-time.After(time.Minute) },
 		"a peer that lost the file":      func(s scene) { s.n.m.check(s.keeper.images.Remove(s.n.m.t.Context(), s.w.image)) },
 		"a peer that has it for a sandbox only": func(s scene) {

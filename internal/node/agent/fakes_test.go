@@ -249,8 +249,6 @@ type fakeServer struct {
 	refuse        error
 	cordoned      bool
 	decides       time.Duration
-	format        atomic.Int64 // of checkpoints
-	grants        atomic.Bool
 }
 
 func (s *fakeServer) Register(_ context.Context, r *nodev1.RegisterRequest) (*nodev1.RegisterResponse, error) {
@@ -300,7 +298,7 @@ func (s *fakeServer) Report(_ context.Context, r *nodev1.ReportRequest) (*nodev1
 			return nil, err
 		}
 	}
-	return &nodev1.ReportResponse{RequireGrants: s.grants.Load(), AcknowledgedSequence: s.acked, Cordoned: s.cordoned, Decides: durationpb.New(s.decides), CheckpointFormat: s.format.Load(), Evacuation: s.evacuation.Load()}, nil
+	return &nodev1.ReportResponse{AcknowledgedSequence: s.acked, Cordoned: s.cordoned, Decides: durationpb.New(s.decides), Evacuation: s.evacuation.Load()}, nil
 }
 
 // decide makes the server claim timeout enforcement for the given time after each report. 0 disables that.

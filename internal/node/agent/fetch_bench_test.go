@@ -20,6 +20,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/node/checkpoint"
 	agentv1 "github.com/cloister-dev/cloister/internal/rpc/gen/agent/v1"
+	rpclink "github.com/cloister-dev/cloister/internal/rpc/link"
 )
 
 // tlsPeer dials one node over TLS on loopback.
@@ -45,7 +46,9 @@ func serveTLS(b *testing.B, n *node) tlsPeer {
 		Certificates: []tls.Certificate{{Certificate: [][]byte{raw}, PrivateKey: key}}, MinVersion: tls.VersionTLS13,
 	})
 	n.m.check(err)
-	srv := &http.Server{Handler: n.Artifacts()}
+	srv := &http.Server{Handler: n.Artifacts(), BaseContext: func(net.Listener) context.Context {
+		return rpclink.WithMember(b.Context(), types.Member{Role: types.RoleServer})
+	}}
 	go func() { _ = srv.Serve(l) }() // exits with the server
 	b.Cleanup(func() { _ = srv.Close() })
 	leaf, err := x509.ParseCertificate(raw)

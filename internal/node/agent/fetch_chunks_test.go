@@ -67,19 +67,14 @@ func TestFetchSkipsKnownChunks(t *testing.T) {
 }
 
 func TestBucketStoresChunksOnce(t *testing.T) {
-	const formatOne, first, second = "pause-s-1-a", "pause-s-2-ab", "pause-s-3-abc"
+	const first, second = "pause-s-2-ab", "pause-s-3-abc"
 	b, m, other := newBucket(t), newTestHost(t), newTestHost(t)
 	m.bucket, other.bucket = b, b
 	n, to, w := pair(m, other, 2)
 	keys := map[string][]byte{w.image: []byte("image")}
-	for _, id := range []string{formatOne, first, second} {
+	for _, id := range []string{first, second} {
 		keys[id] = []byte(id)
 		n.createWithPages(id, w.image)
-		if id == first {
-			m.server.format.Store(types.CheckpointFormat)
-			n.wakeReporters()
-			n.eventually("the new format", n.guests.incremental.Load)
-		}
 		resp, err := n.Store(t.Context(), &agentv1.StoreRequest{CheckpointId: id, Keys: keys})
 		if err != nil || (id == second) != (resp.GetMovedBytes() < pagesBytes/2) {
 			t.Errorf("stored %d bytes for %s: %v", resp.GetMovedBytes(), id, err)
@@ -90,7 +85,7 @@ func TestBucketStoresChunksOnce(t *testing.T) {
 	if body, err := b.Get(t.Context(), chunks[0], 0, nil); err == nil {
 		t.Errorf("%s is readable without a key: %v", chunks[0], body.Close())
 	}
-	for _, id := range []string{first, second, formatOne} {
+	for _, id := range []string{first, second} {
 		to.fetchPages(&agentv1.FetchRequest{CheckpointId: id, Bucket: true, Keys: keys}, true)
 		m.check(to.saves.Remove(id))
 		_, err := n.RemoveCheckpoint(t.Context(), &agentv1.RemoveCheckpointRequest{CheckpointId: id, Bucket: true})
@@ -123,9 +118,7 @@ func (b racingBucket) Copy(ctx context.Context, from, to string, key []byte) (er
 func TestBucketCopiesChunksOfRelatives(t *testing.T) {
 	b, m, other := racingBucket{newBucket(t)}, newTestHost(t), newTestHost(t)
 	m.bucket, other.bucket = b, b
-	m.server.format.Store(types.CheckpointFormat)
 	n, to, w := pair(m, other, 2)
-	n.eventually("the new format", n.guests.incremental.Load)
 	keys, previous, forked := map[string][]byte{w.image: []byte("image")}, "none", []string{"saved", "parent"}
 	unstore := func() {
 		_, err := n.RemoveCheckpoint(t.Context(), &agentv1.RemoveCheckpointRequest{CheckpointId: previous, Bucket: true})

@@ -120,6 +120,8 @@ type peerNetwork struct {
 	mu    sync.Mutex
 	nodes map[types.NodeID]*node
 	dials int
+	// granted means that a real server issues grants.
+	granted bool
 	// image is one that the first node has.
 	image string
 	// spoil may wrap the dialing side of each connection.
@@ -148,6 +150,9 @@ func (w *peerNetwork) DialPeer(ctx context.Context, id types.NodeID, _ string) (
 	n := w.nodes[id]
 	if n == nil {
 		return nil, errdefs.NotFoundf("node %s is not known", id)
+	}
+	if !w.granted { // a server needs no grant
+		ctx = rpclink.WithMember(ctx, types.Member{Role: types.RoleServer})
 	}
 	near, far := net.Pipe()
 	srv := &http.Server{Handler: n.Artifacts(), BaseContext: func(net.Listener) context.Context { return context.WithoutCancel(ctx) }}

@@ -14,9 +14,11 @@ import (
 	"testing"
 	"testing/synctest"
 
+	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/image"
 	"github.com/cloister-dev/cloister/internal/lib/diskclaim"
 	agentv1 "github.com/cloister-dev/cloister/internal/rpc/gen/agent/v1"
+	rpclink "github.com/cloister-dev/cloister/internal/rpc/link"
 )
 
 const (
@@ -69,8 +71,8 @@ func withBase(m, other *testHost) (n, to *node, w *peerNetwork) {
 	return n, to, w
 }
 
-// asOldRelease rejects the routes that nodes of version 0.2 lack.
-func asOldRelease(next http.Handler) http.Handler {
+// wholeImagesOnly rejects all other routes.
+func wholeImagesOnly(next http.Handler) http.Handler {
 	mux := http.NewServeMux()
 	mux.Handle("GET /images/{digest}", next)
 	return mux
@@ -84,7 +86,7 @@ func TestFetchOnlyMissingBytes(t *testing.T) {
 			t.Errorf("transferred %d bytes for two small files", moved)
 		}
 
-		w.wrap = asOldRelease
+		w.wrap = wholeImagesOnly
 		if moved := to.fetchImage(n.compose(w.image, "b"), w.add(n)...); moved < baseBytes {
 			t.Errorf("transferred %d bytes from an old node, want the whole image", moved)
 		}
@@ -166,7 +168,7 @@ func TestInvalidRanges(t *testing.T) {
 			body, err := binary.Append(nil, binary.BigEndian, list)
 			m.check(err)
 			got := httptest.NewRecorder()
-			n.Artifacts().ServeHTTP(got, httptest.NewRequestWithContext(m.t.Context(), http.MethodPost, "/images/"+digest+"/ranges", bytes.NewReader(body)))
+			n.Artifacts().ServeHTTP(got, httptest.NewRequestWithContext(rpclink.WithMember(m.t.Context(), types.Member{Role: types.RoleServer}), http.MethodPost, "/images/"+digest+"/ranges", bytes.NewReader(body)))
 			if got.Code != http.StatusBadRequest {
 				m.t.Errorf("%s: status %d, want 400", name, got.Code)
 			}

@@ -6,7 +6,6 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"slices"
-	"strconv"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -39,20 +38,14 @@ func TestUnencryptedCheckpointCannotReplaceASealedOne(t *testing.T) {
 	m.check(err)
 }
 
-func TestPeerNeedsAGrantOnceTheUpgradeIsFinished(t *testing.T) {
+func TestPeerNeedsAGrant(t *testing.T) {
 	withCluster(t, 0, 4, func(c *realCluster) {
-		c.Server.Cluster.SetFinished(0)
 		for range 3 {
 			c.addNode(4, func(*testHost) {})
 		}
 		box := servertest.MustPause(c.t, c.Cluster, c.fill(1)[0])
 		others := slices.DeleteFunc(slices.Clone(c.nodes), func(n *node) bool { return n.NodeID() == box.NodeID })
 		source := &agentv1.Peer{NodeId: string(box.NodeID)}
-		_, err := others[0].fetch(box.Checkpoint, true, source)
-		others[0].m.check(err)
-
-		c.Server.Cluster.SetFinished(types.ClusterLevel)
-		servertest.Sleep(time.Minute)
 		if _, err := others[1].fetch(box.Checkpoint, true, source); err == nil || !strings.Contains(err.Error(), "no grant") {
 			c.t.Errorf("without a grant: got %v", err)
 		}
@@ -73,7 +66,7 @@ func TestPeerNeedsAGrantOnceTheUpgradeIsFinished(t *testing.T) {
 			c.t.Error("the next server has another key")
 		}
 		servertest.Sleep(time.Hour)
-		_, err = to.fetch(box.Checkpoint, true, source)
+		_, err := to.fetch(box.Checkpoint, true, source)
 		to.m.check(err)
 	})
 }
@@ -83,7 +76,7 @@ func TestGrantOfACheckpointCoversItsImage(t *testing.T) {
 		n, to, w := pair(m, other, 2)
 		key := grant.Key("key")
 		synctest.Wait()
-		n.artifacts.Transfers.SetGrantKey(key, true)
+		n.artifacts.Transfers.SetGrantKey(key)
 		ctx := rpclink.WithMember(m.t.Context(), types.Member{Role: types.RoleNode, ID: string(to.NodeID())})
 		for _, tc := range []struct {
 			granted grant.Artifact
@@ -108,28 +101,21 @@ func TestBucketDoesNotRevealDigests(t *testing.T) {
 	b, m, other := newBucket(t), newTestHost(t), newTestHost(t)
 	m.bucket, other.bucket = b, b
 	n, to, w := withBase(m, other)
-	ctx, old, digest := t.Context(), n.compose(w.image, "old"), n.compose(w.image, "new")
-	keys := map[string][]byte{old: bytes.Repeat([]byte{1}, 32), digest: bytes.Repeat([]byte{2}, 32)}
-	for i, image := range []string{old, digest} {
-		m.server.grants.Store(image == digest)
-		id := strconv.Itoa(i)
-		_, err := n.save(n.create(on(image)), id, kindMemory)
-		m.check(err)
-		n.artifacts.Transfers.RequireGrants(image == digest) // the next report may come later
-		_, err = n.Store(ctx, &agentv1.StoreRequest{CheckpointId: id, Keys: keys})
-		m.check(err)
-	}
+	ctx, digest := t.Context(), n.compose(w.image, "new")
+	keys := map[string][]byte{digest: bytes.Repeat([]byte{2}, 32)}
+	_, err := n.save(n.create(on(digest)), "saved", kindMemory)
+	m.check(err)
+	_, err = n.Store(ctx, &agentv1.StoreRequest{CheckpointId: "saved", Keys: keys})
+	m.check(err)
 	names, err := b.List(ctx, "")
 	m.check(err)
-	if all := strings.Join(names, " "); !strings.Contains(all, old[len("sha256:"):]) || strings.Contains(all, digest[len("sha256:"):]) {
-		t.Errorf("the bucket has %s; want the digest from before the upgrade only", all)
+	if all := strings.Join(names, " "); strings.Contains(all, digest[len("sha256:"):]) {
+		t.Errorf("the bucket has %s; want no digest", all)
 	}
-	for i, image := range []string{old, digest} {
-		_, err = to.Fetch(ctx, &agentv1.FetchRequest{ImageDigest: image, TemplateId: template, Bucket: true, Keys: keys})
-		m.check(errors.Join(err, to.imageStore().Verify(ctx, image)))
-		_, err = to.RemoveCheckpoint(ctx, &agentv1.RemoveCheckpointRequest{CheckpointId: strconv.Itoa(i), Bucket: true})
-		m.check(err)
-	}
+	_, err = to.Fetch(ctx, &agentv1.FetchRequest{ImageDigest: digest, TemplateId: template, Bucket: true, Keys: keys})
+	m.check(errors.Join(err, to.imageStore().Verify(ctx, digest)))
+	_, err = to.RemoveCheckpoint(ctx, &agentv1.RemoveCheckpointRequest{CheckpointId: "saved", Bucket: true})
+	m.check(err)
 	if left, err := b.List(ctx, ""); err != nil || len(left) > 0 {
 		t.Errorf("the bucket has %v, %v", left, err)
 	}

@@ -17,7 +17,6 @@ const relistDelay = 10 * time.Second
 // imageUpkeep maintains the image store.
 type imageUpkeep interface {
 	Recover(ctx context.Context) error
-	SetFormat(format int64)
 	Scrub(ctx context.Context, withdraw func(digest string))
 	Damages(ctx context.Context) int
 }

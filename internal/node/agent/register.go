@@ -25,7 +25,7 @@ func (c *Config) address() string {
 func (a *reporter) register(ctx context.Context) (*registration, error) {
 	if a.primary {
 		a.artifacts.SetEpoch(0)
-		a.serverHonorsProjects.Store(false) // another server may respond
+		a.registered.Store(false) // another server may respond
 	}
 	ims, err := a.journal.Images(ctx)
 	if err != nil {
@@ -106,10 +106,9 @@ func (a *reporter) takeSecret(ctx context.Context, secret []byte) error {
 // takeSettings applies what the primary server has sent with a registration.
 func (a *reporter) takeSettings(resp *nodev1.RegisterResponse) {
 	a.guests.egressCA.Store(resp.GetEgressCa())
-	a.serverHonorsProjects.Store(resp.GetHonorsProjects())
-	a.artifacts.Transfers.SetGrantKey(resp.GetGrantKey(), resp.GetRequireGrants())
+	a.registered.Store(true)
+	a.artifacts.Transfers.SetGrantKey(resp.GetGrantKey())
 	a.artifacts.SetEpoch(resp.GetEpoch())
-	a.guests.images.SetFormat(resp.GetImageFormat())
 	if a.cfg.RequireKVM != nil {
 		a.cfg.RequireKVM(resp.GetRequireKvm())
 	}

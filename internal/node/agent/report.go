@@ -15,7 +15,6 @@ import (
 
 	"github.com/cloister-dev/cloister/internal/core/cputime"
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
-	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/lib/retry"
 	"github.com/cloister-dev/cloister/internal/node/journal"
 	nodev1 "github.com/cloister-dev/cloister/internal/rpc/gen/node/v1"
@@ -200,9 +199,6 @@ func (a *reporter) sendReports(ctx context.Context, reg *registration) error {
 
 // applyResponse applies the instructions in the primary server's response.
 func (a *reporter) applyResponse(resp *nodev1.ReportResponse) {
-	a.guests.incremental.Store(resp.GetCheckpointFormat() >= types.CheckpointFormat)
-	a.guests.images.SetFormat(resp.GetImageFormat())
-	a.artifacts.Transfers.RequireGrants(resp.GetRequireGrants())
 	a.setServerEnforces(resp.GetDecides().AsDuration())
 	a.evacuator.observe(resp.GetEvacuation())
 	if a.cordoned.Swap(resp.GetCordoned()) != resp.GetCordoned() {

@@ -18,22 +18,17 @@ const registrationWait = 20 * time.Second
 
 // access is what the server has told the node about grants. It outlasts the link.
 type access struct {
-	key      atomic.Pointer[grant.Key]
-	required atomic.Bool
+	key atomic.Pointer[grant.Key]
 	// known is closed at the first registration.
 	known chan struct{}
 }
 
 // SetGrantKey applies the response to a registration.
-func (t *Transfers) SetGrantKey(key []byte, required bool) {
-	t.RequireGrants(required)
+func (t *Transfers) SetGrantKey(key []byte) {
 	if t.access.key.Swap(new(grant.Key(key))) == nil {
 		close(t.access.known)
 	}
 }
-
-// RequireGrants sets whether peers need grants. They need none while the cluster may have nodes that cannot present them.
-func (t *Transfers) RequireGrants(required bool) { t.access.required.Store(required) }
 
 // rule returns the artifacts of which a request's grant must name one.
 type rule func(*http.Request) []grant.Artifact
@@ -83,8 +78,8 @@ func (t *Transfers) authorize(r *http.Request, needs rule) error {
 	granted := func(a grant.Artifact) bool {
 		return t.access.key.Load().Allows(r.Header.Get(grant.Header), types.NodeID(caller.ID), a)
 	}
-	if !t.access.required.Load() || caller.Role == types.RoleNode && slices.ContainsFunc(needs(r), granted) {
+	if caller.Role == types.RoleNode && slices.ContainsFunc(needs(r), granted) {
 		return nil
 	}
-	return errdefs.Deniedf("%s has no grant from the server for this transfer; if it runs a version before 0.5, upgrade it", caller)
+	return errdefs.Deniedf("%s has no grant from the server for this transfer", caller)
 }

@@ -38,8 +38,6 @@ type bucketOrigin struct {
 	keys  map[string][]byte
 	// sealed is Sources.Sealed.
 	sealed bool
-	// aliased means that all nodes can find an image by its alias, so that it is stored under that.
-	aliased bool
 }
 
 func (b *bucketOrigin) String() string { return "the bucket" }
@@ -189,7 +187,7 @@ func (t *Transfers) store(ctx context.Context, id string, keys map[string][]byte
 		}
 		defer release()
 	}
-	b := &bucketOrigin{store: t.cfg.Bucket, keys: keys, sealed: len(keys[id]) > 0, aliased: t.access.required.Load()}
+	b := &bucketOrigin{store: t.cfg.Bucket, keys: keys, sealed: len(keys[id]) > 0}
 	old, err := b.head(ctx, id)
 	switch {
 	case err == nil && old.Manifest.CreatedAt.Equal(held.Manifest.CreatedAt):
@@ -202,7 +200,7 @@ func (t *Transfers) store(ctx context.Context, id string, keys map[string][]byte
 		return 0, err
 	}
 	digest := held.Manifest.ImageDigest
-	if err := t.cfg.Bucket.Put(ctx, b.sharedImageDir(digest, b.aliased)+"uses/"+id, strings.NewReader(""), 0, nil); err != nil {
+	if err := t.cfg.Bucket.Put(ctx, b.sharedImageDir(digest, true)+"uses/"+id, strings.NewReader(""), 0, nil); err != nil {
 		return 0, err
 	}
 	moved, err = t.storeShared(ctx, b, held)
@@ -211,7 +209,7 @@ func (t *Transfers) store(ctx context.Context, id string, keys map[string][]byte
 	}
 	for _, name := range slices.DeleteFunc(held.Manifest.Names(), engine.IsShared) {
 		put := b.putFile
-		if held.Manifest.IsChunked(name) && t.cfg.Incremental() {
+		if held.Manifest.IsChunked(name) {
 			put = b.putChunked
 		}
 		n, err := put(ctx, held, name)

@@ -107,7 +107,7 @@ func (r *rangeReader) Close() error {
 
 // storeImage writes an image to the bucket, unless it exists.
 func (t *Transfers) storeImage(ctx context.Context, b *bucketOrigin, digest string) (moved int64, err error) {
-	dir := b.sharedImageDir(digest, b.aliased)
+	dir := b.sharedImageDir(digest, true)
 	_, err = b.document(ctx, digest, dir+bucketRecord, store.MaxRecord)
 	if err == nil || !isNotFound(err) {
 		return 0, err

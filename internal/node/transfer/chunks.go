@@ -13,7 +13,7 @@ import (
 )
 
 // GET /checkpoints/ID/index?file=NAME responds with an empty header and the file's index. POST /checkpoints/ID/chunks?file=NAME takes a part
-// of that index, and responds with an empty header and the packed chunks. Nodes before 0.3 respond to both with status 404.
+// of that index, and responds with an empty header and the packed chunks.
 //
 // The receiver never lists the chunks that it has, so a sender must know a chunk's content to have it copied.
 

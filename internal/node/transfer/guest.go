@@ -65,7 +65,7 @@ func (t *Transfers) Guest(ctx context.Context, box *checkpoint.Manifest, generat
 	p := &peer{peers: t.cfg.Peers, Peer: from[0]} // only the source node has it
 	s, query := &GuestStream{Shared: map[string]string{}}, url.Values{"generation": {strconv.FormatInt(generation, 10)}}
 	info, err := p.guestInfo(ctx, box.SandboxID, query)
-	if err != nil && !isNotFound(err) { // nodes before 0.3 lack the route
+	if err != nil {
 		return nil, fmt.Errorf("get the guest from %s: %w", p, err)
 	}
 	need := max(0, min(info.DiskBytes, box.Resources.DiskBytes))

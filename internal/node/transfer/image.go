@@ -98,7 +98,7 @@ func (t *Transfers) openDownload(ctx context.Context, o origin, im *store.Import
 	if errors.Is(err, errdefs.ErrUnavailable) {
 		return d, err
 	}
-	if err == nil && record.Digest == digest { // nodes before 0.3 neither serve nor store an index
+	if err == nil && record.Digest == digest { // an image that 0.2 has stored in the bucket has no index
 		if d, err = openMissing(ctx, o, im, record, index); d.body != nil {
 			return d, nil
 		}

@@ -11,7 +11,7 @@ import (
 // maxRetainedHead limits the header of a confirmation, which is empty.
 const maxRetainedHead = 1 << 10
 
-// Retained reports whether at least the given number of peers confirm that they retain an image. Nodes before 0.3 never confirm.
+// Retained reports whether at least the given number of peers confirm that they retain an image.
 func (t *Transfers) Retained(ctx context.Context, digest string, peers []Peer, copies int) bool {
 	confirmed := map[types.NodeID]bool{}
 	for _, to := range peers {

@@ -25,7 +25,7 @@ import (
 // the hints of a seed, and responds with a delta.
 //
 // GET /images/DIGEST/index responds with the same header and the image's index. POST /images/DIGEST/ranges takes a list of offsets and
-// lengths (8 bytes each, big endian), and responds with the header and those ranges. Nodes before 0.3 respond to both with status 404.
+// lengths (8 bytes each, big endian), and responds with the header and those ranges.
 
 // stallTimeout is how long the other side of a transfer may be idle.
 const stallTimeout = 30 * time.Second

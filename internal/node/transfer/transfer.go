@@ -42,8 +42,6 @@ type Config struct {
 	Sentries Sentries
 	// SentryOf returns the gVisor version that the engine's files in a directory need; empty for none.
 	SentryOf func(dir string) (string, error)
-	// Incremental reports whether the cluster has checkpoint format 2.
-	Incremental func() bool
 	// Holds pins images while they are needed.
 	Holds holds
 	// Needed records a local image as needed by a template or, if template is empty, by a sandbox or checkpoint.

@@ -16,16 +16,12 @@ func RouteToWire(r types.Route) *proxyv1.Route {
 
 // RouteFromWire decodes a sandbox's route. An unknown state becomes empty, so that the sandbox accepts no requests.
 func RouteFromWire(w *proxyv1.Route) types.Route {
-	r := types.Route{
+	return types.Route{
 		ID: types.SandboxID(w.GetId()), Node: types.NodeID(w.GetNodeId()), State: stateOfWire[w.GetState()], Reason: w.GetReason(),
 		Generation: w.GetGeneration(), Secure: w.GetSecure(), AutoResume: w.GetAutoResume(), Ports: PortsFromWire(w.GetPorts()),
 		Traffic: types.TokenSum(w.GetTrafficSum()), Access: types.TokenSum(w.GetAccessSum()), Agent: w.GetAgentToken(), Cause: types.Cause(w.GetCause()),
 		Interrupted: w.GetInterrupted(),
 	}
-	if r.Cause == "" {
-		r.Cause = types.LegacyCause(r.State, r.Reason)
-	}
-	return r
 }
 
 // NodeRouteToWire encodes a node's route.

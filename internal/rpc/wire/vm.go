@@ -65,11 +65,9 @@ func VMStatusToWire(s types.VMStatus) *vmv1.Status {
 
 // VMStatusFromWire is the inverse of VMStatusToWire.
 func VMStatusFromWire(w *vmv1.Status) types.VMStatus {
-	s := types.VMStatus{
+	return types.VMStatus{
 		State: types.VMState(w.GetState()), Reason: w.GetReason(), Since: TimeFromWire(w.GetSince()), Cause: types.Cause(w.GetCause()), Interrupted: w.GetInterrupted(),
 	}
-	s.ConvertLegacy()
-	return s
 }
 
 // CopyHeader is the HTTP header in which a server describes the VM that a node is receiving.

@@ -6,7 +6,6 @@ import (
 	"crypto/sha512"
 	"strings"
 
-	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/rpc/wire"
 )
 
@@ -29,9 +28,6 @@ func (c *Cluster) CopyKeys(names ...string) map[string][]byte {
 // ImageCopy returns the name for a build's new copy of an image in the bucket.
 func (c *Cluster) ImageCopy(digest, build string) string {
 	key := c.CopyKeys(digest)[digest]
-	if !c.Finished().Has(types.FeatureHiddenImageNames) {
-		return wire.ImageCopy(digest, key, build)
-	}
 	return wire.HiddenImageCopy(digest, key, c.digestMask(wire.ImageAlias(key)), build)
 }
 

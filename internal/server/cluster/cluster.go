@@ -99,7 +99,6 @@ type Cluster struct {
 	copySecret  []byte
 	grantSecret []byte
 	creations   creations
-	finished    atomic.Int64
 }
 
 // NewSandboxLocks returns locks whose waits fail with ErrUnavailable.

@@ -308,7 +308,6 @@ func (f *NodeTable) Remove(id types.NodeID) {
 	f.views[last] = scheduler.Node{}
 	f.views = f.views[:last]
 	delete(f.at, id)
-	f.levels[f.members[id].record.Level]--
 	delete(f.members, id)
 }
 

@@ -156,8 +156,6 @@ type NodeTable struct {
 	random     scheduler.Source
 	audiences  func(what string) []types.Dedication
 	members    map[types.NodeID]*nodeEntry
-	// levels counts the members of each level.
-	levels map[types.Level]int
 	// views is the scheduler's input. at maps each node to its index in views.
 	views []scheduler.Node
 	at    map[types.NodeID]int
@@ -179,7 +177,7 @@ type NodeTable struct {
 func newNodeTable(policy scheduler.Policy, random scheduler.Source, limits Limits) *NodeTable {
 	return &NodeTable{
 		policy: policy, configured: policy, random: random, limits: limits,
-		members: make(map[types.NodeID]*nodeEntry), levels: make(map[types.Level]int), at: make(map[types.NodeID]int), sticky: newStickyCache(),
+		members: make(map[types.NodeID]*nodeEntry), at: make(map[types.NodeID]int), sticky: newStickyCache(),
 		holders: make(map[string]map[types.NodeID]struct{}), Clocks: newClocks(), audiences: func(string) []types.Dedication { return nil },
 		roomChanged: func() {}, lastReservation: rand.Uint64() >> 1, //nolint:gosec // not a secret
 	}
@@ -192,7 +190,6 @@ func (f *NodeTable) restore(n types.Node, settings types.NodeSettings, now time.
 	m := &nodeEntry{record: n, compat: n.Compatibility(), state: types.NodeDown, announced: types.NodeDown, stateAt: now, restoredAt: now, settings: settings, load: Load{Capacity: n.Capacity}}
 	m.mergeLabels()
 	f.members[n.ID] = m
-	f.levels[n.Level]++
 	f.refresh(n.ID, nil)
 }
 
@@ -210,7 +207,6 @@ func (f *NodeTable) Register(n types.Node, images []string, now time.Time) (type
 		if !old.record.RegisteredAt.IsZero() {
 			m.record.RegisteredAt = old.record.RegisteredAt
 		}
-		f.levels[old.record.Level]--
 		m.load = old.load
 		m.load.Capacity, m.load.Version = n.Capacity, 0
 		m.unseen, m.inFlight, m.settings = old.unseen, old.inFlight, old.settings
@@ -219,7 +215,6 @@ func (f *NodeTable) Register(n types.Node, images []string, now time.Time) (type
 	}
 	m.mergeLabels()
 	f.members[n.ID] = m
-	f.levels[n.Level]++
 	f.setState(m, types.NodeReady, now)
 	set := make(map[string]struct{}, len(images))
 	for _, d := range images {

@@ -40,7 +40,7 @@ func (p *copyPlan) evictJob() Job {
 
 // yields reports whether a build has only the cluster's default placement, which a node that is nearly full may ignore for it.
 func (p *copyPlan) yields(t *types.Template, b *types.Build) bool {
-	return t.Placement == nil && (templates.CanPull(b) || p.limits.Bucket && p.upgraded) && (p.limits.TemplatePlacement > 0 || templates.IsImage(t))
+	return t.Placement == nil && (templates.CanPull(b) || p.limits.Bucket) && (p.limits.TemplatePlacement > 0 || templates.IsImage(t))
 }
 
 // wantedCopies returns the highest placement of each image. An eviction below it would only cause a prefetch.
@@ -70,7 +70,7 @@ type buildRef struct {
 // storable returns the images whose last copy may be in the bucket, each with a build to name the copy after. The default template stays on
 // a node, because downloads of other images reuse its blocks. So does a build whose configuration only its node has.
 func (p *copyPlan) storable() map[string]buildRef {
-	if !p.limits.Bucket || !p.upgraded {
+	if !p.limits.Bucket {
 		return nil
 	}
 	builds, stays := map[string]buildRef{}, map[string]bool{}
@@ -99,7 +99,7 @@ func (mg *Migrator) MakeRoom(ctx context.Context, node types.NodeID, bytes int64
 		case !again:
 			return false, nil
 		}
-		p := copyPlan{copyView: &copyView{limits: mg.cluster.Limits, upgraded: mg.cluster.Allows(types.FeatureBucketImages)}}
+		p := copyPlan{copyView: &copyView{limits: mg.cluster.Limits}}
 		if p.templates, err = mg.templates.Select(ctx, templates.UsingAny(mg.cluster.Nodes.Images(node))...); err != nil {
 			return false, err
 		}

@@ -66,7 +66,6 @@ func (c *bucketCluster) restart() {
 		cfg.Limits.Bucket, cfg.Limits.TemplatePlacement, cfg.Dir = true, c.placement, c.dir
 	})
 	c.Join(c.t, c.Node)
-	c.Server.Cluster.SetFinished(types.FeatureBucketImages.Level())
 	c.stop = servertest.RunServer(c.t, c.Server)
 }
 
@@ -155,7 +154,6 @@ func TestImageReturnsFromBucket(t *testing.T) {
 
 func TestNamesOfCopiesHideTheirDigests(t *testing.T) {
 	withBucketCluster(t, "after the upgrade", func(c *bucketCluster) {
-		c.Server.Cluster.SetFinished(types.ClusterLevel)
 		c.fill()
 		c.want(false, 1)
 		for name := range c.Agents.ImageCopies() {
@@ -189,8 +187,7 @@ func (s slowUpload) StoreImageCopy(ctx context.Context, req *agentv1.StoreImageC
 
 func TestLastCopyStaysOnNode(t *testing.T) {
 	for name, prepare := range map[string]func(*bucketCluster){
-		"a pending upgrade": func(c *bucketCluster) { c.Server.Cluster.SetFinished(0) },
-		"a placement":       func(c *bucketCluster) { c.check(c.place()) },
+		"a placement": func(c *bucketCluster) { c.check(c.place()) },
 		"a failed upload": func(c *bucketCluster) {
 			c.Node.FailOn("StoreImageCopy", servertest.Fault{Err: connect.NewError(connect.CodeUnavailable, errors.New("down"))})
 		},

@@ -219,7 +219,7 @@ func (mg *Migrator) clusterView(now time.Time) *copyView {
 		now: now, paused: mg.cluster.Index.Paused(), records: mg.cluster.Records.AllReplicas(), limits: mg.cluster.Limits,
 		popular: mg.templates.Popular.Recent(now), lostAtHome: mg.cluster.Records.IsLostAtHome, restoring: mg.cluster.Restoring.Load(),
 		pointed: mg.cluster.Index.WithRecoveryPoints(), points: mg.cluster.Points.All(), sandbox: mg.cluster.Index.Get, homeOf: mg.cluster.HomeOf,
-		bucket: mg.cluster.Nodes.BucketImages(), upgraded: mg.cluster.Allows(types.FeatureBucketImages), outliveNode: mg.volumes.OutliveNode,
+		bucket: mg.cluster.Nodes.BucketImages(), outliveNode: mg.volumes.OutliveNode,
 		alive: func(id types.SandboxID) bool {
 			box, ok := mg.cluster.Index.Get(id)
 			return ok && !box.Gone()

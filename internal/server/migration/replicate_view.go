@@ -86,9 +86,8 @@ type copyView struct {
 	limits  cluster.Limits
 	// restoring means that the records may be older than the nodes.
 	restoring bool
-	// bucket has the evicted images. upgraded means that every node can fetch them.
-	bucket   cluster.BucketImages
-	upgraded bool
+	// bucket has the evicted images.
+	bucket cluster.BucketImages
 	// yielded reports whether an image was evicted in spite of the default placement.
 	yielded func(digest string) bool
 	// skip reports whether a job is in flight or in backoff.

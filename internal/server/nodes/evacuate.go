@@ -20,7 +20,7 @@ import (
 )
 
 // Evacuate has a node pause its sandboxes and shut down its VMs, and waits until other nodes or the bucket have the sandboxes. A deadline of
-// 0 means the default. Errors: ErrInvalid, ErrNotFound, ErrUnavailable, ErrUnsupported for a node of an earlier version.
+// 0 means the default. Errors: ErrInvalid, ErrNotFound, ErrUnavailable.
 func (ns *Manager) Evacuate(ctx context.Context, idOrName string, deadline time.Duration) (cluster.Node, *agentv1.EvacuateResponse, error) {
 	deadline = cmp.Or(deadline, types.DefaultEvacuationDeadline)
 	if deadline < time.Second || deadline > types.MaxEvacuationDeadline {

@@ -80,7 +80,7 @@ func New(ctx context.Context, cfg Config) (*Manager, error) {
 		migration: cfg.Migration, volumes: cfg.Volumes, networks: cfg.Networks, vms: cfg.VMs, records: cfg.Records, settings: cfg.Settings, policies: cfg.Policies, drains: newDrains(),
 		egressCA: cfg.EgressCA, services: cfg.Services, store: cfg.Store,
 	}
-	return ns, errors.Join(ns.loadPolicy(ctx), ns.loadLevel(ctx))
+	return ns, errors.Join(ns.loadPolicy(ctx), ns.FinishUpgrade(ctx))
 }
 
 // Run checks heartbeats and runs drains until ctx is done.

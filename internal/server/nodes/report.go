@@ -68,10 +68,9 @@ func (ns *Manager) Register(ctx context.Context, req *nodev1.RegisterRequest) (*
 		Type: "node_registered", NodeID: n.ID, Message: fmt.Sprintf("node %s registered", n.Name),
 		Fields: map[string]string{"version": n.Version},
 	})
-	_, imageFormat := ns.cluster.Level().Formats()
 	return &nodev1.RegisterResponse{
 		Epoch: epoch, TokenSecret: ns.routing.Secret, TrustedSentries: ns.cluster.About.Sentries, EgressCa: egressCA, HonorsProjects: true,
-		RequireKvm: ns.cluster.Limits.RequireKVM, ImageFormat: imageFormat, GrantKey: ns.cluster.GrantKey(n.ID), RequireGrants: ns.cluster.Finished().Has(types.FeatureGrants),
+		RequireKvm: ns.cluster.Limits.RequireKVM, ImageFormat: types.ImageFormat, GrantKey: ns.cluster.GrantKey(n.ID), RequireGrants: true,
 	}, nil
 }
 
@@ -186,9 +185,8 @@ func (ns *Manager) Report(ctx context.Context, req *nodev1.ReportRequest) (*node
 	}
 	resp := &nodev1.ReportResponse{
 		AcknowledgedSequence: ns.cluster.Nodes.Acknowledge(node, t.last), Cordoned: ns.cluster.Nodes.CheckSchedulable(node) != nil, Decides: ns.sandboxes.ExpiryLease(),
-		Evacuation: ns.evacuationProgress(node), RequireGrants: ns.cluster.Finished().Has(types.FeatureGrants),
+		Evacuation: ns.evacuationProgress(node), RequireGrants: true, CheckpointFormat: types.CheckpointFormat, ImageFormat: types.ImageFormat,
 	}
-	resp.CheckpointFormat, resp.ImageFormat = ns.cluster.Level().Formats()
 	ns.services.Report(req, resp)
 	ns.addRevocations(req.GetRefusalsVersion(), resp)
 	return resp, nil

@@ -154,7 +154,6 @@ func (ns *Manager) Inherit(ctx context.Context, entries []cluster.Entry) {
 		if silent, _ := ns.cluster.Nodes.IsSilent(box.NodeID); !silent || !ns.cluster.IsHome(box.NodeID, box.ID) || ns.cluster.Records.KillPending(box.ID) {
 			continue
 		}
-		box.ConvertLegacy()
 		e.Sequence, e.Epoch = 0, 0 // any report replaces it
 		ns.cluster.Index.Apply(&e, now)
 		nodes[box.NodeID] = true

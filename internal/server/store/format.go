@@ -4,8 +4,6 @@ import (
 	"context"
 	"time"
 
-	clientv3 "go.etcd.io/etcd/client/v3"
-
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
 )
@@ -56,28 +54,11 @@ func (s *Store) BeginEra(ctx context.Context, now time.Time) (int64, error) {
 	return era, err
 }
 
-// FinishedLevel returns the level of the cluster's last finished upgrade.
-func (s *Store) FinishedLevel(ctx context.Context) (types.Level, error) {
-	all, _, err := s.counters().list(ctx)
-	stored := make(map[string]int64, len(all))
-	for _, r := range all {
-		stored[r.Name] = r.Value
+// RaiseFinishedLevel stores the level of the cluster's last finished upgrade, unless it is at least that already.
+func (s *Store) RaiseFinishedLevel(ctx context.Context, l types.Level) error {
+	r, err := orNone(s.counters().get(ctx, "finished-level"))
+	if err == nil && r.Value < int64(l) {
+		_, err = s.counters().put(ctx, "finished-level", int64(l))
 	}
-	return max(types.Level(stored["finished-level"]), types.FinishedLevelOf(stored["checkpoint-format"], stored["image-format"])), err
-}
-
-// SetFinishedLevel stores that level, and the formats by which servers before 0.6 recognize it.
-func (s *Store) SetFinishedLevel(ctx context.Context, l types.Level) error {
-	checkpoints, images := l.Formats()
-	counters := s.counters()
-	var puts []clientv3.Op
-	for name, value := range map[string]int64{"finished-level": int64(l), "checkpoint-format": checkpoints, "image-format": images} {
-		text, err := counters.encode(value)
-		if err != nil {
-			return err
-		}
-		puts = append(puts, clientv3.OpPut(counters.key(name), text))
-	}
-	_, _, err := commit(ctx, s.client, nil, puts)
 	return err
 }

@@ -5,7 +5,9 @@ import (
 	"context"
 	"crypto/rand"
 	"encoding/hex"
+	"encoding/json"
 	"fmt"
+	"strings"
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
@@ -31,7 +33,7 @@ type Key struct {
 	Name string `json:"name"`
 	// Project owns the key.
 	Project types.Project `json:"project"`
-	// Hash is the lower-case hex SHA-256 of the secret. It may have one of the prefixes below.
+	// Hash is the lower-case hex SHA-256 of the secret.
 	Hash string `json:"hash"`
 	// Hint is the secret's first and last characters, for display.
 	Hint      string    `json:"hint"`
@@ -61,15 +63,13 @@ type guard struct {
 	RevokedID string `json:"revoked_id"`
 }
 
-// projectPrefix prefixes the hash of a project key. A version without projects looks up the bare hash, so it rejects the key instead of
-// treating it as a cluster key.
-const projectPrefix = "project:"
-
-// limitedPrefix prefixes the hash of a key with a user or an expiry time, so that a version that would ignore those rejects it.
-const limitedPrefix = "limited:"
-
-// grantedPrefix prefixes the hash of a key with extra permissions, so that a version that would apply only its role rejects it.
-const grantedPrefix = "granted:"
+// UnmarshalJSON removes the prefix, such as "project:", with which releases before 0.7 store some hashes.
+func (k *Key) UnmarshalJSON(text []byte) error {
+	type plain Key
+	err := json.Unmarshal(text, (*plain)(k))
+	k.Hash = k.Hash[strings.IndexByte(k.Hash, ':')+1:]
+	return err
+}
 
 const (
 	adminGuard  = "admin-keys"
@@ -136,14 +136,6 @@ func completeKey(k *Key) error {
 		_, _ = rand.Read(raw[:]) // crypto/rand never returns an error
 		k.ID = keyIDPrefix + hex.EncodeToString(raw[:])
 	}
-	switch {
-	case len(k.Permissions) > 0:
-		k.Hash = grantedPrefix + k.Hash
-	case k.User != types.UserRef{}, !k.ExpiresAt.IsZero():
-		k.Hash = limitedPrefix + k.Hash
-	case k.Project != "":
-		k.Hash = projectPrefix + k.Hash
-	}
 	if k.CreatedAt.IsZero() {
 		k.CreatedAt = time.Now().UTC()
 	}
@@ -168,10 +160,8 @@ func (kr *KeyRecords) Keys(ctx context.Context) ([]Key, error) {
 
 // KeyByHash returns the unexpired key with a hash, or ErrNotFound. It reads memory only, so it can run on every request.
 func (kr *KeyRecords) KeyByHash(hash string) (Key, error) {
-	for _, h := range hashesOf(hash) {
-		if k, ok := kr.cache.lookup(h); ok && (k.ExpiresAt.IsZero() || time.Now().Before(k.ExpiresAt)) {
-			return k, nil
-		}
+	if k, ok := kr.cache.lookup(hash); ok && (k.ExpiresAt.IsZero() || time.Now().Before(k.ExpiresAt)) {
+		return k, nil
 	}
 	return Key{}, errdefs.NotFoundf("no such key")
 }
@@ -182,24 +172,17 @@ func (kr *KeyRecords) KeyByID(id string) (Key, bool) { return kr.cache.lookupID(
 // UserKeys returns the keys and sessions of a user in no particular order. Otherwise it is like KeyByID.
 func (kr *KeyRecords) UserKeys(u types.UserRef) []Key { return kr.cache.lookupUser(u) }
 
-// hashesOf returns the forms in which a hash may be stored.
-func hashesOf(hash string) []string {
-	return []string{hash, projectPrefix + hash, limitedPrefix + hash, grantedPrefix + hash}
-}
-
 // EndedByHash returns a key that has expired, or was revoked since the server started. It reads memory only.
 func (kr *KeyRecords) EndedByHash(hash string) (EndedKey, bool) {
-	for _, h := range hashesOf(hash) {
-		k, there := kr.cache.lookup(h)
-		ended, revoked := kr.cache.lookupEnded(h)
-		switch {
-		case there:
-			return EndedKey{Key: k}, !k.ExpiresAt.IsZero() && time.Now().After(k.ExpiresAt)
-		case revoked && !ended.ExpiresAt.IsZero() && ended.ExpiresAt.Before(ended.RevokedAt): // it had expired, and was only cleaned up
-			return EndedKey{Key: ended.Key}, true
-		case revoked:
-			return ended, true
-		}
+	k, there := kr.cache.lookup(hash)
+	ended, revoked := kr.cache.lookupEnded(hash)
+	switch {
+	case there:
+		return EndedKey{Key: k}, !k.ExpiresAt.IsZero() && time.Now().After(k.ExpiresAt)
+	case revoked && !ended.ExpiresAt.IsZero() && ended.ExpiresAt.Before(ended.RevokedAt): // it had expired, and was only cleaned up
+		return EndedKey{Key: ended.Key}, true
+	case revoked:
+		return ended, true
 	}
 	return EndedKey{}, false
 }

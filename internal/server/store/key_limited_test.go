@@ -9,7 +9,6 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/types"
 )
 
-// TestLimitedKeys checks that older versions cannot find keys that have a user or an expiry time.
 func TestLimitedKeys(t *testing.T) {
 	onBothBackends(t, func(t *testing.T, s *Store) {
 		user := types.UserRef{Name: "ada", ID: "u1"}
@@ -27,11 +26,6 @@ func TestLimitedKeys(t *testing.T) {
 			got, err := s.KeyByHash(hash)
 			if err != nil || got.ID != made.ID || got.User != k.User || got.Session != k.Session || !got.ExpiresAt.Equal(k.ExpiresAt) {
 				t.Errorf("%s: %+v, %v", hash, got, err)
-			}
-			for _, earlier := range []string{hash, projectPrefix + hash} {
-				if _, ok := s.cache.lookup(earlier); ok {
-					t.Errorf("an older version would accept %s", earlier)
-				}
 			}
 		}
 		if _, err := s.CreateKey(t.Context(), Key{Hash: "over", ExpiresAt: time.Now().Add(-time.Second)}); err != nil {

@@ -3,6 +3,7 @@ package store
 import (
 	"context"
 	"errors"
+	"fmt"
 	"math/rand/v2"
 	"strconv"
 	"strings"
@@ -138,22 +139,16 @@ func TestDeleteProjectLeavesNoOrphans(t *testing.T) {
 	})
 }
 
-// TestProjectKeysAreHiddenFromOldVersions checks that project keys are found by their secret, but not by the bare hash that older versions look up.
-func TestProjectKeysAreHiddenFromOldVersions(t *testing.T) {
+func TestKeysWithPrefixedHashesOpen(t *testing.T) {
 	onBothBackends(t, func(t *testing.T, s *Store) {
-		if err := s.CreateProject(t.Context(), types.ProjectRecord{Name: "course"}); err != nil {
-			t.Fatal(err)
-		}
-		for _, k := range []Key{{Hash: "h1"}, {Hash: "h2", Project: "course"}} {
-			made, err := s.CreateKey(t.Context(), k)
-			if err != nil {
+		for _, prefix := range []string{"", "project:", "limited:", "granted:"} {
+			hash := fmt.Sprintf("%x", prefix+"secret")
+			made, err := s.CreateKey(t.Context(), Key{Hash: prefix + hash})
+			if err := errors.Join(err, s.loadKeys(t.Context())); err != nil {
 				t.Fatal(err)
 			}
-			if found, err := s.KeyByHash(k.Hash); err != nil || found.ID != made.ID || found.Project != k.Project {
-				t.Errorf("%+v: %+v, %v", k, found, err)
-			}
-			if _, known := s.cache.lookup(k.Hash); known != (k.Project == "") {
-				t.Errorf("an older version finds the key of project %s: %v", k.Project, known)
+			if found, err := s.KeyByHash(hash); err != nil || found.ID != made.ID {
+				t.Errorf("prefix %q: %+v, %v", prefix, found, err)
 			}
 		}
 	})

@@ -33,7 +33,7 @@ type sourceConfig struct {
 // configRepair repairs the configuration of builds from version 0.1.
 type configRepair struct{ *Manager }
 
-// run repairs builds periodically, because nodes of version 0.1 can still produce them during an upgrade.
+// run returns once no build is left to repair. A repair needs a ready node.
 func (oc *configRepair) run(ctx context.Context) {
 	if oc.cluster.Limits.Standalone {
 		return // the server owns the templates
@@ -43,7 +43,9 @@ func (oc *configRepair) run(ctx context.Context) {
 			retry.Wait(ctx, retryAfter)
 			continue
 		}
-		oc.repairAll(ctx)
+		if oc.repairAll(ctx) {
+			return
+		}
 		retry.Wait(ctx, sweepInterval)
 	}
 }
@@ -58,11 +60,12 @@ func foreign(b *types.Build) bool {
 	return !slices.ContainsFunc(b.Sources, func(s string) bool { return plain(s) == plain(b.Source) })
 }
 
-func (oc *configRepair) repairAll(ctx context.Context) {
+// repairAll reports whether it has settled every build.
+func (oc *configRepair) repairAll(ctx context.Context) bool {
 	all, err := oc.Select(ctx, With(traitUnconfigured))
 	if err != nil {
 		oc.cluster.Log.LogAttrs(ctx, slog.LevelWarn, "template configurations not checked", cluster.ErrAttr(err))
-		return
+		return false
 	}
 	var on, below []func() error
 	mistaken := map[string]string{} // the name of an affected template, by the source whose configuration it has
@@ -80,11 +83,14 @@ func (oc *configRepair) repairAll(ctx context.Context) {
 		}
 	}
 	// Check the builds that may derive from an affected template first. The repair removes the evidence.
+	settled := true
 	for _, settle := range append(on, below...) {
 		if err := settle(); err != nil && !errors.Is(err, errDone) && ctx.Err() == nil {
 			oc.cluster.Log.LogAttrs(ctx, slog.LevelDebug, "template configuration not repaired yet", cluster.ErrAttr(err))
+			settled = false
 		}
 	}
+	return settled
 }
 
 // confirmConfig copies the configuration that the node cached into the record of an unaffected build.

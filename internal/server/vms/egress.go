@@ -9,7 +9,7 @@ import (
 )
 
 // SetEgress replaces a VM's outbound rules. nil gives it internet access, up to its project's ceiling.
-// Errors: ErrNotFound, ErrDenied beyond the ceiling, ErrUnavailable, ErrUnsupported if its node runs an earlier version.
+// Errors: ErrNotFound, ErrDenied beyond the ceiling, ErrUnavailable.
 func (vs *Manager) SetEgress(ctx context.Context, ref string, rules *types.EgressRules) (VM, error) {
 	v, release, err := vs.lock(ctx, ref)
 	if err != nil {

@@ -34,10 +34,6 @@ type node struct {
 	// unpolled means that vms has only the responses to commands, because the first poll has not finished.
 	unpolled bool
 	accel    string
-	// movesRunning means that the node can send and receive running VMs. movesLive means that they keep running during the transfer.
-	movesRunning, movesLive bool
-	// keepsCPU means that it gives an arriving VM its recorded CPU features, or rejects it.
-	keepsCPU bool
 	// memoryLimit limits the memory of its running VMs, in bytes. 0 means no separate limit.
 	memoryLimit int64
 	vms         map[types.VMID]nodeVM
@@ -162,8 +158,7 @@ func (vs *Manager) markUnreachable(id types.NodeID) {
 
 // applyPoll replaces the state of a node's VMs, except those that commands have changed since the poll started.
 func (vs *Manager) applyPoll(ctx context.Context, id types.NodeID, resp *vmv1.FollowResponse) {
-	now := &node{reachable: true, accel: resp.GetAccel(), movesRunning: resp.GetMovesRunning(), movesLive: resp.GetMovesLive(), vms: make(map[types.VMID]nodeVM, len(resp.GetMachines()))}
-	now.keepsCPU, now.memoryLimit = resp.GetKeepsCpu(), resp.GetMemoryLimitBytes()
+	now := &node{reachable: true, accel: resp.GetAccel(), memoryLimit: resp.GetMemoryLimitBytes(), vms: make(map[types.VMID]nodeVM, len(resp.GetMachines()))}
 	for _, w := range resp.GetMachines() {
 		f := nodeVMFromWire(id, w)
 		now.vms[f.vm.ID] = f

@@ -84,12 +84,12 @@ func (vs *Manager) transfer(ctx context.Context, v, next *types.VM, charged bool
 	return vmstream.Join(ctx, from, to)
 }
 
-// movesLive reports whether a VM is on and both nodes support live migration.
+// movesLive reports whether a VM is on and both nodes are reachable.
 func (vs *Manager) movesLive(v *types.VM, to types.NodeID) bool {
 	vs.mu.Lock()
 	defer vs.mu.Unlock()
 	from, next := vs.nodes[v.Node], vs.nodes[to]
-	return from != nil && next != nil && from.movesLive && next.movesLive && !from.vms[v.ID].status.State.Off()
+	return from != nil && next != nil && from.reachable && next.reachable && !from.vms[v.ID].status.State.Off()
 }
 
 // Move migrates a VM to another node with its disk, its snapshots and, if it is running, its memory.
@@ -173,11 +173,11 @@ func (vs *Manager) checkMovable(v *types.VM, to types.NodeID) error {
 // It matters only where the target cannot check the guest's own features, which may be fewer than its host's.
 func moveObstacle(id types.VMID, from, to *node, missing string) string {
 	switch {
-	case from == nil || to == nil || !from.movesRunning || !to.movesRunning:
-		return "one of the two nodes is unreachable or runs an older version"
+	case from == nil || to == nil || !from.reachable || !to.reachable:
+		return "one of the two nodes is unreachable"
 	case from.accel != to.accel:
 		return fmt.Sprintf("the source uses the accelerator %s and the target uses %s", from.accel, to.accel)
-	case from.accel == "kvm" && missing != "" && (!to.keepsCPU || !from.vms[id].cpuRecorded):
+	case from.accel == "kvm" && missing != "" && !from.vms[id].cpuRecorded:
 		return "its CPU lacks the feature " + missing
 	}
 	return ""

@@ -12,14 +12,13 @@ import (
 // TestMovableUnderKVM checks a live move from a node with AVX2 to one that has another gVisor, as during a rolling upgrade.
 func TestMovableUnderKVM(t *testing.T) {
 	for name, tt := range map[string]struct {
-		flags           string
-		recorded, keeps bool
-		want            string
+		flags    string
+		recorded bool
+		want     string
 	}{
-		"the same CPU":                      {"sse2 avx2", false, false, ""},
-		"the VM was started by version 0.2": {"sse2", false, true, "lacks the feature avx2"},
-		"the target has version 0.2":        {"sse2", true, false, "lacks the feature avx2"},
-		"the target checks the guest's CPU": {"sse2", true, true, ""},
+		"the same CPU":                      {"sse2 avx2", false, ""},
+		"the VM was started by version 0.2": {"sse2", false, "lacks the feature avx2"},
+		"the target checks the guest's CPU": {"sse2", true, ""},
 	} {
 		c, err := cluster.New(t.Context(), cluster.Config{})
 		if err != nil {
@@ -33,8 +32,8 @@ func TestMovableUnderKVM(t *testing.T) {
 		}
 		running := nodeVM{status: types.VMStatus{State: types.VMRunning}, cpuRecorded: tt.recorded}
 		vs := &Manager{cluster: c, nodes: map[types.NodeID]*node{
-			"aaaaaa": {reachable: true, accel: "kvm", movesRunning: true, vms: map[types.VMID]nodeVM{v.ID: running}},
-			"bbbbbb": {reachable: true, accel: "kvm", movesRunning: true, keepsCPU: tt.keeps},
+			"aaaaaa": {reachable: true, accel: "kvm", vms: map[types.VMID]nodeVM{v.ID: running}},
+			"bbbbbb": {reachable: true, accel: "kvm"},
 		}}
 		if err := vs.checkMovable(&v, "bbbbbb"); (err == nil) != (tt.want == "") || err != nil && !strings.Contains(err.Error(), tt.want) {
 			t.Errorf("%s: got %v, want %q", name, err, tt.want)

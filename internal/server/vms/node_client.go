@@ -152,14 +152,8 @@ func (b closingBody) Close() error {
 	return err
 }
 
-// unknownPath is the response of an older node that lacks the endpoint.
-const unknownPath = "404 page not found"
-
 // statusError converts a node's error response to an error of the matching kind.
 func statusError(status int, text string) error {
-	if text == unknownPath {
-		return errdefs.Unsupportedf("the VM's node runs an older version that does not support this operation; upgrade it")
-	}
 	switch status {
 	case http.StatusNotFound:
 		return errdefs.NotFoundf("%s", text)

@@ -11,7 +11,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/types"
 )
 
-// UsageHistory returns the samples that a VM's node has recorded, oldest first. A node of version 0.2 records none.
+// UsageHistory returns the samples that a VM's node has recorded, oldest first.
 func (vs *Manager) UsageHistory(ctx context.Context, v *types.VM) ([]types.VMUsage, error) {
 	const maxBytes = 1 << 20
 	ctx, cancel := context.WithTimeout(ctx, vs.cluster.Limits.CallDeadline)

@@ -93,9 +93,6 @@ func (s *Manager) probeHost(ctx context.Context, v *types.Volume, node types.Nod
 		p.fileSystem = resp.GetFileSystem()
 		return err
 	})
-	if errors.Is(p.err, errdefs.ErrUnsupported) {
-		p.err = errdefs.Unsupportedf("it runs an earlier version, which cannot offer host directories: upgrade it")
-	}
 	return p
 }
 

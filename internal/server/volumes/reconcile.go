@@ -24,7 +24,7 @@ const maxListing = 32
 
 // inventory is the volumes that the connected nodes have.
 type inventory struct {
-	// listed has the nodes that responded. Nodes before 0.3 do not.
+	// listed has the nodes that responded.
 	listed map[types.NodeID]bool
 	copies map[types.VolumeID]map[types.NodeID]*agentv1.Volume
 }

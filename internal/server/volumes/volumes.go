@@ -243,11 +243,7 @@ func (s *Manager) call(ctx context.Context, node types.NodeID, do func(context.C
 	}
 	ctx, cancel := context.WithTimeout(ctx, timeoutFactor*s.cluster.Limits.CallDeadline)
 	defer cancel()
-	err = wire.FromNode(node, do(ctx, agent))
-	if errors.Is(err, errdefs.ErrUnsupported) {
-		err = errdefs.Unsupportedf("node %s does not support volumes; upgrade it if it runs an older version (%v)", s.cluster.Nodes.NameOf(node), err)
-	}
-	return err
+	return wire.FromNode(node, do(ctx, agent))
 }
 
 // List returns the volumes in the request's scope, sorted by project and name.

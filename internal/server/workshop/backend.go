@@ -189,7 +189,7 @@ func (s vmBackend) ready(ctx context.Context, p *types.Participant) (bool, error
 	case v.Readiness == types.VMNoAgent:
 		return false, errdefs.Conflictf("VM %s has no guest agent", v.Name)
 	}
-	return v.Readiness != types.VMBooting, nil // a node of version 0.2 reports none
+	return v.Readiness != types.VMBooting, nil
 }
 
 func (s vmBackend) restart(ctx context.Context, p *types.Participant) error {

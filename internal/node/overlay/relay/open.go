@@ -22,7 +22,7 @@ const (
 	fromHeader = "Cloister-Node"
 )
 
-// open opens a stream to a node. Errors: ErrUnsupported if the node runs an older version, ErrUnavailable.
+// open opens a stream to a node. Errors: ErrUnavailable.
 func (r *Relay) open(node types.NodeID) (*stream, error) {
 	ctx, cancel := context.WithTimeout(r.ctx, dialTimeout)
 	defer cancel()
@@ -60,11 +60,8 @@ func (r *Relay) upgrade(ctx context.Context, to io.Writer, in *bufio.Reader) err
 		return fmt.Errorf("the node does not respond through the server: %w", err)
 	}
 	defer func() { _ = resp.Body.Close() }() // a 101 response has no body
-	switch resp.StatusCode {
-	case http.StatusSwitchingProtocols:
+	if resp.StatusCode == http.StatusSwitchingProtocols {
 		return nil
-	case http.StatusNotFound:
-		return errdefs.Unsupportedf("the other node runs an older version that does not support the relay")
 	}
 	output, _ := io.ReadAll(io.LimitReader(resp.Body, 200)) // the status alone is enough
 	return errdefs.Unavailablef("the other node rejected the relay request: %s: %s", resp.Status, strings.TrimSpace(string(output)))

@@ -4,11 +4,11 @@ import (
 	"net/http"
 
 	"github.com/cloister-dev/cloister/client"
+	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/server"
 	"github.com/cloister-dev/cloister/internal/server/api/httpio"
 	"github.com/cloister-dev/cloister/internal/server/cluster"
 	"github.com/cloister-dev/cloister/internal/server/iam/rbac"
-	"github.com/cloister-dev/cloister/internal/server/nodes"
 	"github.com/cloister-dev/cloister/internal/server/sandboxes"
 	"github.com/cloister-dev/cloister/internal/server/templates"
 )
@@ -17,14 +17,13 @@ import (
 type statusHandler struct {
 	sandboxes *sandboxes.Manager
 	cluster   *cluster.Cluster
-	nodes     *nodes.Manager
 	templates *templates.Manager
 	// backups is nil on a node.
 	backups server.Backups
 }
 
 func statusRoutes(s *server.Server) []httpio.Route {
-	h := &statusHandler{sandboxes: s.Sandboxes, cluster: s.Cluster, nodes: s.Nodes, templates: s.Templates, backups: s.Backups}
+	h := &statusHandler{sandboxes: s.Sandboxes, cluster: s.Cluster, templates: s.Templates, backups: s.Backups}
 	return httpio.Group("Status", []httpio.Route{
 		{
 			Method: "GET", Path: "/v1/openapi.json", Handle: serveOpenAPI, Permission: rbac.ViewProject,
@@ -51,11 +50,10 @@ func (h *statusHandler) get(w http.ResponseWriter, r *http.Request) error {
 	if h.backups != nil && httpio.CallerOf(r).Rights.May("/v1/restore", "") { // cluster administrators
 		last := h.backups.Status()
 		out.Backup, out.RestorePending = &client.BackupStatus{CreatedAt: last.At, Location: last.Location, Error: last.Error, Node: (*client.NodeBackup)(last.Node)}, h.cluster.Restoring.Load()
-		out.UpgradePending, out.OldTemplates = h.nodes.UpgradePending(), h.templates.Old(r.Context())
+		out.ImageFormat, out.OldTemplates = types.ImageFormat, h.templates.Old(r.Context())
 		if out.OldAgents, err = h.templates.CountOldAgents(r.Context()); err != nil {
 			return err
 		}
-		_, out.ImageFormat = h.cluster.Finished().Formats()
 	}
 	return httpio.JSON(w, http.StatusOK, out)
 }

@@ -9,13 +9,14 @@
 package agentv1
 
 import (
+	reflect "reflect"
+	sync "sync"
+	unsafe "unsafe"
+
 	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
 	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 	durationpb "google.golang.org/protobuf/types/known/durationpb"
 	timestamppb "google.golang.org/protobuf/types/known/timestamppb"
-	reflect "reflect"
-	sync "sync"
-	unsafe "unsafe"
 )
 
 const (
@@ -364,7 +365,7 @@ type NodeConnection struct {
 	Reason string `protobuf:"bytes,6,opt,name=reason,proto3" json:"reason,omitempty"`
 	// Why packets are relayed through a server, for display; empty for a direct connection.
 	Relayed string `protobuf:"bytes,7,opt,name=relayed,proto3" json:"relayed,omitempty"`
-	// The round-trip time; unset if unknown, as with nodes of earlier versions.
+	// The round-trip time; unset if unknown.
 	Latency *durationpb.Duration `protobuf:"bytes,8,opt,name=latency,proto3" json:"latency,omitempty"`
 	// Packets are not encrypted.
 	Plain         bool `protobuf:"varint,9,opt,name=plain,proto3" json:"plain,omitempty"`
@@ -477,22 +478,21 @@ type SetNetworksRequest struct {
 	Members []*NetworkMember `protobuf:"bytes,4,rep,name=members,proto3" json:"members,omitempty"`
 	// The nodes of those members.
 	Peers []*NetworkPeer `protobuf:"bytes,5,rep,name=peers,proto3" json:"peers,omitempty"`
-	// The additional DNS names of those networks. Nodes of earlier versions do not resolve them.
+	// The additional DNS names of those networks.
 	Names []*NetworkName `protobuf:"bytes,6,rep,name=names,proto3" json:"names,omitempty"`
-	// The hosts that can reach those networks, and the networks that this host can reach. Nodes of earlier versions admit no hosts.
+	// The hosts that can reach those networks, and the networks that this host can reach.
 	Machines []*NetworkMachine `protobuf:"bytes,7,rep,name=machines,proto3" json:"machines,omitempty"`
-	// The external ports that this node's sandboxes can reach. Nodes of earlier versions ignore them.
+	// The external ports that this node's sandboxes can reach.
 	Openings []*NetworkOpening `protobuf:"bytes,8,rep,name=openings,proto3" json:"openings,omitempty"`
-	// Rotate the node's key. The response has the new one. Nodes of earlier versions do not rotate.
+	// Rotate the node's key. The response has the new one.
 	RenewKey bool `protobuf:"varint,9,opt,name=renew_key,json=renewKey,proto3" json:"renew_key,omitempty"`
-	// Use unencrypted VXLAN between nodes. Nodes of earlier versions still encrypt, and then reach no peer.
+	// Use unencrypted VXLAN between nodes.
 	Plain bool `protobuf:"varint,10,opt,name=plain,proto3" json:"plain,omitempty"`
-	// Nodes that have not reported since this server started. Their previously sent members remain valid. Nodes of earlier versions
-	// drop those members.
+	// Nodes that have not reported since this server started. Their previously sent members remain valid.
 	Unheard []string `protobuf:"bytes,11,rep,name=unheard,proto3" json:"unheard,omitempty"`
-	// Networks that can reach each other. Nodes of earlier versions ignore the links.
+	// Networks that can reach each other.
 	Links []*NetworkLink `protobuf:"bytes,12,rep,name=links,proto3" json:"links,omitempty"`
-	// Paused members that a connection resumes, on any node. Nodes before 0.3 neither resolve their names nor resume them.
+	// Paused members that a connection resumes, on any node.
 	Asleep        []*NetworkMember `protobuf:"bytes,13,rep,name=asleep,proto3" json:"asleep,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -953,10 +953,9 @@ type NetworkMember struct {
 	Name    string `protobuf:"bytes,4,opt,name=name,proto3" json:"name,omitempty"`
 	Address string `protobuf:"bytes,5,opt,name=address,proto3" json:"address,omitempty"`
 	NodeId  string `protobuf:"bytes,6,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
-	// Its node is unreachable. Its name resolves to it only if no other member has that name. Nodes of earlier versions return all of
-	// them.
+	// Its node is unreachable. Its name resolves to it only if no other member has that name.
 	Silent bool `protobuf:"varint,7,opt,name=silent,proto3" json:"silent,omitempty"`
-	// Changes when the sandbox is restored from a checkpoint, which closes its connections. Nodes before 0.3 ignore it.
+	// Changes when the sandbox is restored from a checkpoint, which closes its connections.
 	Restores      int64 `protobuf:"varint,8,opt,name=restores,proto3" json:"restores,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1123,7 +1122,7 @@ type Volume struct {
 	Generation int64 `protobuf:"varint,10,opt,name=generation,proto3" json:"generation,omitempty"`
 	// The key that encrypts its backups in the bucket.
 	CopyKey []byte `protobuf:"bytes,11,opt,name=copy_key,json=copyKey,proto3" json:"copy_key,omitempty"`
-	// The node stores these only for a server that has lost the volume's record. Servers before 0.3 send none.
+	// The node stores these only for a server that has lost the volume's record.
 	Name          string `protobuf:"bytes,12,opt,name=name,proto3" json:"name,omitempty"`
 	Project       string `protobuf:"bytes,13,opt,name=project,proto3" json:"project,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -2243,7 +2242,7 @@ type Peer struct {
 	NodeId string                 `protobuf:"bytes,1,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
 	// The HOST:PORT on which it accepts other members; empty if it is reachable only through the server.
 	Address string `protobuf:"bytes,2,opt,name=address,proto3" json:"address,omitempty"`
-	// The server's permission for this transfer, which the receiver presents to the peer. Servers before 0.5 send none.
+	// The server's permission for this transfer, which the receiver presents to the peer.
 	Grant         string `protobuf:"bytes,3,opt,name=grant,proto3" json:"grant,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2319,7 +2318,7 @@ type FetchRequest struct {
 	Keys map[string][]byte `protobuf:"bytes,8,rep,name=keys,proto3" json:"keys,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	// Accept a checkpoint from the bucket only if it is encrypted with its key. Any node can write an unencrypted one.
 	Sealed bool `protobuf:"varint,70,opt,name=sealed,proto3" json:"sealed,omitempty"`
-	// The name of the project that is charged for the disk space. Servers before 0.5 send none.
+	// The name of the project that is charged for the disk space.
 	Project       string `protobuf:"bytes,20,opt,name=project,proto3" json:"project,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2431,7 +2430,7 @@ type FetchResponse struct {
 	MovedBytes int64 `protobuf:"varint,1,opt,name=moved_bytes,json=movedBytes,proto3" json:"moved_bytes,omitempty"`
 	// Set for a checkpoint.
 	Checkpoint *Checkpoint `protobuf:"bytes,2,opt,name=checkpoint,proto3" json:"checkpoint,omitempty"`
-	// For a replica: its paused sandbox. Nodes before 0.3 send none.
+	// For a replica: its paused sandbox.
 	Sandbox       *Sandbox `protobuf:"bytes,3,opt,name=sandbox,proto3" json:"sandbox,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2603,7 +2602,7 @@ type Parcel struct {
 	// The remaining timeout when the source node responded. It is relative because node clocks may differ. Unset if the sandbox has no
 	// timeout or is not to run.
 	Left *durationpb.Duration `protobuf:"bytes,9,opt,name=left,proto3" json:"left,omitempty"`
-	// As in the node's own record. Nodes before 0.3 send none.
+	// As in the node's own record.
 	Ancestors []string `protobuf:"bytes,10,rep,name=ancestors,proto3" json:"ancestors,omitempty"`
 	// The DNS servers that the guest last received. Empty if they are unknown.
 	Resolvers     []string `protobuf:"bytes,11,rep,name=resolvers,proto3" json:"resolvers,omitempty"`
@@ -3861,7 +3860,7 @@ type GuestSettings struct {
 	Workdir string `protobuf:"bytes,3,opt,name=workdir,proto3" json:"workdir,omitempty"`
 	// Runs at each boot. Only for nodes that announce the capability "startup".
 	Startup *Startup `protobuf:"bytes,4,opt,name=startup,proto3" json:"startup,omitempty"`
-	// Without workdir, the commands of E2B's SDKs start in their own user's home. Nodes before 0.5 ignore it.
+	// Without workdir, the commands of E2B's SDKs start in their own user's home.
 	OwnHome       bool `protobuf:"varint,5,opt,name=own_home,json=ownHome,proto3" json:"own_home,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -4002,7 +4001,7 @@ type PauseRequest struct {
 	Generation int64 `protobuf:"varint,3,opt,name=generation,proto3" json:"generation,omitempty"`
 	// The timeout has expired. The sandbox's own setting selects the kind, and it is killed if pausing fails repeatedly.
 	TimedOut bool `protobuf:"varint,4,opt,name=timed_out,json=timedOut,proto3" json:"timed_out,omitempty"`
-	// Explains a pause that differs from what a user requested. Nodes of earlier versions ignore it.
+	// Explains a pause that differs from what a user requested.
 	Reason string `protobuf:"bytes,5,opt,name=reason,proto3" json:"reason,omitempty"`
 	// A temporary cause makes the sandbox interrupted. Any other ends an interruption.
 	Cause         string `protobuf:"bytes,6,opt,name=cause,proto3" json:"cause,omitempty"`
@@ -4819,7 +4818,7 @@ type PutFileRequest struct {
 	Data   []byte `protobuf:"bytes,3,opt,name=data,proto3" json:"data,omitempty"`
 	// This is the last part.
 	Complete bool `protobuf:"varint,4,opt,name=complete,proto3" json:"complete,omitempty"`
-	// The name of the project that is charged for the disk space. Servers before 0.5 send none.
+	// The name of the project that is charged for the disk space.
 	Project       string `protobuf:"bytes,20,opt,name=project,proto3" json:"project,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -5131,7 +5130,7 @@ type ImageConfig struct {
 	Entrypoint []string          `protobuf:"bytes,2,rep,name=entrypoint,proto3" json:"entrypoint,omitempty"`
 	Cmd        []string          `protobuf:"bytes,3,rep,name=cmd,proto3" json:"cmd,omitempty"`
 	Labels     map[string]string `protobuf:"bytes,4,rep,name=labels,proto3" json:"labels,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
-	// The image's USER without a group, or "root". Nodes before 0.5 send neither field.
+	// The image's USER without a group, or "root".
 	User          string `protobuf:"bytes,5,opt,name=user,proto3" json:"user,omitempty"`
 	Workdir       string `protobuf:"bytes,6,opt,name=workdir,proto3" json:"workdir,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -5272,7 +5271,7 @@ type ResolveImageRequest struct {
 	RegistryUsername string `protobuf:"bytes,2,opt,name=registry_username,json=registryUsername,proto3" json:"registry_username,omitempty"`
 	RegistryPassword string `protobuf:"bytes,3,opt,name=registry_password,json=registryPassword,proto3" json:"registry_password,omitempty"`
 	AskedBy          string `protobuf:"bytes,4,opt,name=asked_by,json=askedBy,proto3" json:"asked_by,omitempty"`
-	// Also read the manifest. Nodes before 0.5 ignore it.
+	// Also read the manifest.
 	WithLayers bool `protobuf:"varint,5,opt,name=with_layers,json=withLayers,proto3" json:"with_layers,omitempty"`
 	// As in BuildRequest.
 	Cache         string `protobuf:"bytes,6,opt,name=cache,proto3" json:"cache,omitempty"`
@@ -5788,7 +5787,7 @@ type Sandbox struct {
 	NetworkAddress string `protobuf:"bytes,32,opt,name=network_address,json=networkAddress,proto3" json:"network_address,omitempty"`
 	// Its engine; empty for gVisor.
 	Engine string `protobuf:"bytes,33,opt,name=engine,proto3" json:"engine,omitempty"`
-	// The gVisor version that it last ran on. Nodes of 0.1 and 0.2 leave it empty; they all have the same version.
+	// The gVisor version that it last ran on. It is empty in the records of 0.1 and 0.2, which all have the same version.
 	EngineVersion string `protobuf:"bytes,34,opt,name=engine_version,json=engineVersion,proto3" json:"engine_version,omitempty"`
 	// Its outbound rules. If they are set, allow_internet is false, so that a node that ignores them blocks all traffic.
 	Egress *EgressRules `protobuf:"bytes,35,opt,name=egress,proto3" json:"egress,omitempty"`
@@ -5801,7 +5800,7 @@ type Sandbox struct {
 	RecoveredFrom *timestamppb.Timestamp `protobuf:"bytes,42,opt,name=recovered_from,json=recoveredFrom,proto3" json:"recovered_from,omitempty"`
 	// The shutdown or the failure of its host has paused it, and the server should resume it.
 	Interrupted bool `protobuf:"varint,43,opt,name=interrupted,proto3" json:"interrupted,omitempty"`
-	// Why it does not execute. Releases before 0.5 omit it.
+	// Why it does not execute. Parcels from before 0.5 lack it.
 	Cause string `protobuf:"bytes,44,opt,name=cause,proto3" json:"cause,omitempty"`
 	// Its checkpoint has failed a verification.
 	Damaged bool  `protobuf:"varint,45,opt,name=damaged,proto3" json:"damaged,omitempty"`
@@ -7024,7 +7023,7 @@ func (x *KillRequest) GetTimedOut() bool {
 
 type KillResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Nodes before 0.5 leave it unset.
+	//
 	Load          *Load `protobuf:"bytes,1,opt,name=load,proto3" json:"load,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -7773,7 +7772,7 @@ type MetricSample struct {
 	MemoryCacheBytes int64   `protobuf:"varint,6,opt,name=memory_cache_bytes,json=memoryCacheBytes,proto3" json:"memory_cache_bytes,omitempty"`
 	DiskUsedBytes    int64   `protobuf:"varint,7,opt,name=disk_used_bytes,json=diskUsedBytes,proto3" json:"disk_used_bytes,omitempty"`
 	DiskTotalBytes   int64   `protobuf:"varint,8,opt,name=disk_total_bytes,json=diskTotalBytes,proto3" json:"disk_total_bytes,omitempty"`
-	// How long the guest has waited for a CPU in total. Nodes before 0.6 never set it.
+	// How long the guest has waited for a CPU in total.
 	CpuWaitedSeconds float64 `protobuf:"fixed64,9,opt,name=cpu_waited_seconds,json=cpuWaitedSeconds,proto3" json:"cpu_waited_seconds,omitempty"`
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache
@@ -8131,9 +8130,9 @@ type BuildRequest struct {
 	StartGuest *GuestSettings `protobuf:"bytes,17,opt,name=start_guest,json=startGuest,proto3" json:"start_guest,omitempty"`
 	// The caller's key role, or "root". A server without roles sends none, and then no restrictions apply.
 	AskedBy string `protobuf:"bytes,18,opt,name=asked_by,json=askedBy,proto3" json:"asked_by,omitempty"`
-	// The step cache's namespace. Only builds with the same value share results. Nodes of earlier versions have a single cache.
+	// The step cache's namespace. Only builds with the same value share results.
 	Cache string `protobuf:"bytes,19,opt,name=cache,proto3" json:"cache,omitempty"`
-	// The engine for the start and ready commands and, if it can run them, the steps; empty for gVisor, which nodes of earlier versions always use.
+	// The engine for the start and ready commands and, if it can run them, the steps; empty for gVisor.
 	Engine string `protobuf:"bytes,20,opt,name=engine,proto3" json:"engine,omitempty"`
 	// The outbound rules of the steps and commands. Only for nodes that announce outbound rules.
 	Egress *EgressRules `protobuf:"bytes,21,opt,name=egress,proto3" json:"egress,omitempty"`
@@ -8146,7 +8145,7 @@ type BuildRequest struct {
 	// With sdk, the variables of ENV steps that the template retains: all, none or non-secret. Empty is all, with a warning. Only nodes
 	// that announce the capability "build_env" omit variables.
 	BuildEnv string `protobuf:"bytes,25,opt,name=build_env,json=buildEnv,proto3" json:"build_env,omitempty"`
-	// "docker" leaves the files of the sources unchanged. Empty is "e2b". Nodes before 0.6 ignore it.
+	// "docker" leaves the files of the sources unchanged. Empty is "e2b".
 	ImageMode string `protobuf:"bytes,26,opt,name=image_mode,json=imageMode,proto3" json:"image_mode,omitempty"`
 	// Responses that the registry has just given for the source. The node does not request them again, because registries count that as a pull.
 	Manifests     map[string][]byte `protobuf:"bytes,30,rep,name=manifests,proto3" json:"manifests,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
@@ -8584,7 +8583,7 @@ type GetBuildResponse struct {
 	Config       *ImageConfig `protobuf:"bytes,16,opt,name=config,proto3" json:"config,omitempty"`
 	// The engine that ran the start command and saved the checkpoint; empty for gVisor.
 	Engine string `protobuf:"bytes,17,opt,name=engine,proto3" json:"engine,omitempty"`
-	// The layers that the image was built from, with their unpacked sizes. Nodes before 0.5 send neither this nor the following fields.
+	// The layers that the image was built from, with their unpacked sizes.
 	Layers []*ImageLayer `protobuf:"bytes,30,rep,name=layers,proto3" json:"layers,omitempty"`
 	// The part of image_bytes that the node did not have before.
 	AddedBytes *int64 `protobuf:"varint,31,opt,name=added_bytes,json=addedBytes,proto3,oneof" json:"added_bytes,omitempty"`
@@ -9278,7 +9277,7 @@ type StoreImageCopyRequest struct {
 	BuildId string `protobuf:"bytes,2,opt,name=build_id,json=buildId,proto3" json:"build_id,omitempty"`
 	// The image's encryption key.
 	Key []byte `protobuf:"bytes,3,opt,name=key,proto3" json:"key,omitempty"`
-	// The copy's name, if it is not HEX/KEY-ID/BUILD. Nodes before 0.5 ignore it.
+	// The copy's name, if it is not HEX/KEY-ID/BUILD.
 	Name          string `protobuf:"bytes,4,opt,name=name,proto3" json:"name,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -9552,12 +9551,11 @@ type Load struct {
 	UsedDisk   float64 `protobuf:"fixed64,8,opt,name=used_disk,json=usedDisk,proto3" json:"used_disk,omitempty"`
 	// Why the node accepts no new sandboxes for lack of disk space; empty while enough is free.
 	DiskPressure string `protobuf:"bytes,9,opt,name=disk_pressure,json=diskPressure,proto3" json:"disk_pressure,omitempty"`
-	// The node would evict unused images. Nodes before 0.3 never set it.
-	LowDisk bool `protobuf:"varint,10,opt,name=low_disk,json=lowDisk,proto3" json:"low_disk,omitempty"`
-	// Nodes before 0.4 send none.
+	// The node would evict unused images.
+	LowDisk    bool           `protobuf:"varint,10,opt,name=low_disk,json=lowDisk,proto3" json:"low_disk,omitempty"`
 	Problems   []*HostProblem `protobuf:"bytes,11,rep,name=problems,proto3" json:"problems,omitempty"`
 	Evacuation Evacuation     `protobuf:"varint,20,opt,name=evacuation,proto3,enum=agent.v1.Evacuation" json:"evacuation,omitempty"`
-	// Orders the loads of one registration. Nodes before 0.5 set none of the fields from here on.
+	// Orders the loads of one registration.
 	Version int64 `protobuf:"varint,21,opt,name=version,proto3" json:"version,omitempty"`
 	// The reservations of the requests that this load and all later ones include. Each is listed until a report with it has been answered.
 	Admitted []uint64 `protobuf:"fixed64,22,rep,packed,name=admitted,proto3" json:"admitted,omitempty"`
@@ -9568,7 +9566,7 @@ type Load struct {
 	// Despite disk_pressure, the node serves all projects but the barred ones, which have caused it.
 	ReserveOpen    bool     `protobuf:"varint,25,opt,name=reserve_open,json=reserveOpen,proto3" json:"reserve_open,omitempty"`
 	BarredProjects []string `protobuf:"bytes,26,rep,name=barred_projects,json=barredProjects,proto3" json:"barred_projects,omitempty"`
-	// The share of the last seconds that busy guests have waited for a CPU, from 0 to 1. Nodes before 0.6 omit it.
+	// The share of the last seconds that busy guests have waited for a CPU, from 0 to 1.
 	Contention    *float64 `protobuf:"fixed64,27,opt,name=contention,proto3,oneof" json:"contention,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -10737,171 +10735,174 @@ func file_agent_v1_agent_proto_rawDescGZIP() []byte {
 	return file_agent_v1_agent_proto_rawDescData
 }
 
-var file_agent_v1_agent_proto_enumTypes = make([]protoimpl.EnumInfo, 4)
-var file_agent_v1_agent_proto_msgTypes = make([]protoimpl.MessageInfo, 155)
-var file_agent_v1_agent_proto_goTypes = []any{
-	(Evacuation)(0),                      // 0: agent.v1.Evacuation
-	(CheckpointKind)(0),                  // 1: agent.v1.CheckpointKind
-	(State)(0),                           // 2: agent.v1.State
-	(BuildState)(0),                      // 3: agent.v1.BuildState
-	(*ListConnectionsRequest)(nil),       // 4: agent.v1.ListConnectionsRequest
-	(*ListConnectionsResponse)(nil),      // 5: agent.v1.ListConnectionsResponse
-	(*NodeConnection)(nil),               // 6: agent.v1.NodeConnection
-	(*SetNetworksRequest)(nil),           // 7: agent.v1.SetNetworksRequest
-	(*NetworkLink)(nil),                  // 8: agent.v1.NetworkLink
-	(*NetworkMachine)(nil),               // 9: agent.v1.NetworkMachine
-	(*NetworkOpening)(nil),               // 10: agent.v1.NetworkOpening
-	(*NetworkName)(nil),                  // 11: agent.v1.NetworkName
-	(*SetNetworksResponse)(nil),          // 12: agent.v1.SetNetworksResponse
-	(*NetworkMember)(nil),                // 13: agent.v1.NetworkMember
-	(*NetworkPeer)(nil),                  // 14: agent.v1.NetworkPeer
-	(*Volume)(nil),                       // 15: agent.v1.Volume
-	(*Storage)(nil),                      // 16: agent.v1.Storage
-	(*PutVolumeRequest)(nil),             // 17: agent.v1.PutVolumeRequest
-	(*PutVolumeResponse)(nil),            // 18: agent.v1.PutVolumeResponse
-	(*RemoveVolumeRequest)(nil),          // 19: agent.v1.RemoveVolumeRequest
-	(*RemoveVolumeResponse)(nil),         // 20: agent.v1.RemoveVolumeResponse
-	(*ResizeVolumeRequest)(nil),          // 21: agent.v1.ResizeVolumeRequest
-	(*ResizeVolumeResponse)(nil),         // 22: agent.v1.ResizeVolumeResponse
-	(*ReleaseVolumeRequest)(nil),         // 23: agent.v1.ReleaseVolumeRequest
-	(*ReleaseVolumeResponse)(nil),        // 24: agent.v1.ReleaseVolumeResponse
-	(*ListVolumesRequest)(nil),           // 25: agent.v1.ListVolumesRequest
-	(*ListVolumesResponse)(nil),          // 26: agent.v1.ListVolumesResponse
-	(*MeasureVolumeRequest)(nil),         // 27: agent.v1.MeasureVolumeRequest
-	(*MeasureVolumeResponse)(nil),        // 28: agent.v1.MeasureVolumeResponse
-	(*ProbeStorageRequest)(nil),          // 29: agent.v1.ProbeStorageRequest
-	(*ProbeStorageResponse)(nil),         // 30: agent.v1.ProbeStorageResponse
-	(*VolumeMount)(nil),                  // 31: agent.v1.VolumeMount
-	(*MountVolumeRequest)(nil),           // 32: agent.v1.MountVolumeRequest
-	(*MountVolumeResponse)(nil),          // 33: agent.v1.MountVolumeResponse
-	(*UnmountVolumeRequest)(nil),         // 34: agent.v1.UnmountVolumeRequest
-	(*UnmountVolumeResponse)(nil),        // 35: agent.v1.UnmountVolumeResponse
-	(*Peer)(nil),                         // 36: agent.v1.Peer
-	(*FetchRequest)(nil),                 // 37: agent.v1.FetchRequest
-	(*FetchResponse)(nil),                // 38: agent.v1.FetchResponse
-	(*StoreRequest)(nil),                 // 39: agent.v1.StoreRequest
-	(*StoreResponse)(nil),                // 40: agent.v1.StoreResponse
-	(*Parcel)(nil),                       // 41: agent.v1.Parcel
-	(*DepartRequest)(nil),                // 42: agent.v1.DepartRequest
-	(*DepartResponse)(nil),               // 43: agent.v1.DepartResponse
-	(*ReceiveRequest)(nil),               // 44: agent.v1.ReceiveRequest
-	(*ReceiveResponse)(nil),              // 45: agent.v1.ReceiveResponse
-	(*ArriveRequest)(nil),                // 46: agent.v1.ArriveRequest
-	(*ArriveResponse)(nil),               // 47: agent.v1.ArriveResponse
-	(*ReturnRequest)(nil),                // 48: agent.v1.ReturnRequest
-	(*ReturnResponse)(nil),               // 49: agent.v1.ReturnResponse
-	(*ForgetRequest)(nil),                // 50: agent.v1.ForgetRequest
-	(*ForgetResponse)(nil),               // 51: agent.v1.ForgetResponse
-	(*RecoverSandboxRequest)(nil),        // 52: agent.v1.RecoverSandboxRequest
-	(*RecoverSandboxResponse)(nil),       // 53: agent.v1.RecoverSandboxResponse
-	(*EvacuateRequest)(nil),              // 54: agent.v1.EvacuateRequest
-	(*EvacuateResponse)(nil),             // 55: agent.v1.EvacuateResponse
-	(*Remaining)(nil),                    // 56: agent.v1.Remaining
-	(*GuardRequest)(nil),                 // 57: agent.v1.GuardRequest
-	(*GuardResponse)(nil),                // 58: agent.v1.GuardResponse
-	(*Checkpoint)(nil),                   // 59: agent.v1.Checkpoint
-	(*GuestSettings)(nil),                // 60: agent.v1.GuestSettings
-	(*Startup)(nil),                      // 61: agent.v1.Startup
-	(*PauseRequest)(nil),                 // 62: agent.v1.PauseRequest
-	(*PauseResponse)(nil),                // 63: agent.v1.PauseResponse
-	(*ResumeRequest)(nil),                // 64: agent.v1.ResumeRequest
-	(*ResizeRequest)(nil),                // 65: agent.v1.ResizeRequest
-	(*ResizeResponse)(nil),               // 66: agent.v1.ResizeResponse
-	(*ResumeResponse)(nil),               // 67: agent.v1.ResumeResponse
-	(*SnapshotRequest)(nil),              // 68: agent.v1.SnapshotRequest
-	(*SnapshotResponse)(nil),             // 69: agent.v1.SnapshotResponse
-	(*RollbackRequest)(nil),              // 70: agent.v1.RollbackRequest
-	(*RollbackResponse)(nil),             // 71: agent.v1.RollbackResponse
-	(*RemoveCheckpointRequest)(nil),      // 72: agent.v1.RemoveCheckpointRequest
-	(*RemoveCheckpointResponse)(nil),     // 73: agent.v1.RemoveCheckpointResponse
-	(*CancelBuildRequest)(nil),           // 74: agent.v1.CancelBuildRequest
-	(*CancelBuildResponse)(nil),          // 75: agent.v1.CancelBuildResponse
-	(*PutFileRequest)(nil),               // 76: agent.v1.PutFileRequest
-	(*PutFileResponse)(nil),              // 77: agent.v1.PutFileResponse
-	(*PushRequest)(nil),                  // 78: agent.v1.PushRequest
-	(*PushResponse)(nil),                 // 79: agent.v1.PushResponse
-	(*ImageConfig)(nil),                  // 80: agent.v1.ImageConfig
-	(*DescribeImageRequest)(nil),         // 81: agent.v1.DescribeImageRequest
-	(*ResolveImageRequest)(nil),          // 82: agent.v1.ResolveImageRequest
-	(*ResolveImageResponse)(nil),         // 83: agent.v1.ResolveImageResponse
-	(*ImageLayer)(nil),                   // 84: agent.v1.ImageLayer
-	(*EstimatePullRequest)(nil),          // 85: agent.v1.EstimatePullRequest
-	(*EstimatePullResponse)(nil),         // 86: agent.v1.EstimatePullResponse
-	(*DescribeImageResponse)(nil),        // 87: agent.v1.DescribeImageResponse
-	(*Resources)(nil),                    // 88: agent.v1.Resources
-	(*Sandbox)(nil),                      // 89: agent.v1.Sandbox
-	(*Loss)(nil),                         // 90: agent.v1.Loss
-	(*RecoveryPoint)(nil),                // 91: agent.v1.RecoveryPoint
-	(*EgressRules)(nil),                  // 92: agent.v1.EgressRules
-	(*Ports)(nil),                        // 93: agent.v1.Ports
-	(*CreateRequest)(nil),                // 94: agent.v1.CreateRequest
-	(*CreateResponse)(nil),               // 95: agent.v1.CreateResponse
-	(*GetRequest)(nil),                   // 96: agent.v1.GetRequest
-	(*GetResponse)(nil),                  // 97: agent.v1.GetResponse
-	(*CancelCreateRequest)(nil),          // 98: agent.v1.CancelCreateRequest
-	(*CancelCreateResponse)(nil),         // 99: agent.v1.CancelCreateResponse
-	(*KillRequest)(nil),                  // 100: agent.v1.KillRequest
-	(*KillResponse)(nil),                 // 101: agent.v1.KillResponse
-	(*SetTimeoutRequest)(nil),            // 102: agent.v1.SetTimeoutRequest
-	(*SetTimeoutResponse)(nil),           // 103: agent.v1.SetTimeoutResponse
-	(*SetMetadataRequest)(nil),           // 104: agent.v1.SetMetadataRequest
-	(*SetMetadataResponse)(nil),          // 105: agent.v1.SetMetadataResponse
-	(*SetEgressRequest)(nil),             // 106: agent.v1.SetEgressRequest
-	(*SetEgressResponse)(nil),            // 107: agent.v1.SetEgressResponse
-	(*SetEgressCredentialsRequest)(nil),  // 108: agent.v1.SetEgressCredentialsRequest
-	(*SetEgressCredentialsResponse)(nil), // 109: agent.v1.SetEgressCredentialsResponse
-	(*EgressLogRequest)(nil),             // 110: agent.v1.EgressLogRequest
-	(*EgressEntry)(nil),                  // 111: agent.v1.EgressEntry
-	(*EgressLogResponse)(nil),            // 112: agent.v1.EgressLogResponse
-	(*MetricsRequest)(nil),               // 113: agent.v1.MetricsRequest
-	(*MetricSample)(nil),                 // 114: agent.v1.MetricSample
-	(*MetricsResponse)(nil),              // 115: agent.v1.MetricsResponse
-	(*LogsRequest)(nil),                  // 116: agent.v1.LogsRequest
-	(*LogEntry)(nil),                     // 117: agent.v1.LogEntry
-	(*LogsResponse)(nil),                 // 118: agent.v1.LogsResponse
-	(*BuildRequest)(nil),                 // 119: agent.v1.BuildRequest
-	(*BuildStep)(nil),                    // 120: agent.v1.BuildStep
-	(*BuildResponse)(nil),                // 121: agent.v1.BuildResponse
-	(*GetBuildRequest)(nil),              // 122: agent.v1.GetBuildRequest
-	(*GetBuildResponse)(nil),             // 123: agent.v1.GetBuildResponse
-	(*RemoveTemplateRequest)(nil),        // 124: agent.v1.RemoveTemplateRequest
-	(*RemoveTemplateResponse)(nil),       // 125: agent.v1.RemoveTemplateResponse
-	(*ListTemplateImagesRequest)(nil),    // 126: agent.v1.ListTemplateImagesRequest
-	(*ListTemplateImagesResponse)(nil),   // 127: agent.v1.ListTemplateImagesResponse
-	(*TemplateImage)(nil),                // 128: agent.v1.TemplateImage
-	(*ListUnusedImagesRequest)(nil),      // 129: agent.v1.ListUnusedImagesRequest
-	(*ListUnusedImagesResponse)(nil),     // 130: agent.v1.ListUnusedImagesResponse
-	(*EvictImageRequest)(nil),            // 131: agent.v1.EvictImageRequest
-	(*EvictImageResponse)(nil),           // 132: agent.v1.EvictImageResponse
-	(*StoreImageCopyRequest)(nil),        // 133: agent.v1.StoreImageCopyRequest
-	(*StoreImageCopyResponse)(nil),       // 134: agent.v1.StoreImageCopyResponse
-	(*ListImageCopiesRequest)(nil),       // 135: agent.v1.ListImageCopiesRequest
-	(*ListImageCopiesResponse)(nil),      // 136: agent.v1.ListImageCopiesResponse
-	(*RemoveImageCopyRequest)(nil),       // 137: agent.v1.RemoveImageCopyRequest
-	(*RemoveImageCopyResponse)(nil),      // 138: agent.v1.RemoveImageCopyResponse
-	(*Load)(nil),                         // 139: agent.v1.Load
-	(*HostProblem)(nil),                  // 140: agent.v1.HostProblem
-	nil,                                  // 141: agent.v1.Storage.ParametersEntry
-	nil,                                  // 142: agent.v1.FetchRequest.KeysEntry
-	nil,                                  // 143: agent.v1.StoreRequest.KeysEntry
-	nil,                                  // 144: agent.v1.ReceiveRequest.KeysEntry
-	nil,                                  // 145: agent.v1.GuestSettings.EnvEntry
-	nil,                                  // 146: agent.v1.ImageConfig.LabelsEntry
-	nil,                                  // 147: agent.v1.ResolveImageResponse.ManifestsEntry
-	nil,                                  // 148: agent.v1.DescribeImageResponse.EnvEntry
-	nil,                                  // 149: agent.v1.Sandbox.MetadataEntry
-	nil,                                  // 150: agent.v1.CreateRequest.MetadataEntry
-	nil,                                  // 151: agent.v1.CreateRequest.EnvEntry
-	nil,                                  // 152: agent.v1.CreateRequest.KeysEntry
-	nil,                                  // 153: agent.v1.SetMetadataRequest.MetadataEntry
-	nil,                                  // 154: agent.v1.LogEntry.FieldsEntry
-	nil,                                  // 155: agent.v1.BuildRequest.RunEnvEntry
-	nil,                                  // 156: agent.v1.BuildRequest.SecretsEntry
-	nil,                                  // 157: agent.v1.BuildRequest.ManifestsEntry
-	nil,                                  // 158: agent.v1.ListImageCopiesResponse.CopiesEntry
-	(*timestamppb.Timestamp)(nil),        // 159: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),          // 160: google.protobuf.Duration
-}
+var (
+	file_agent_v1_agent_proto_enumTypes = make([]protoimpl.EnumInfo, 4)
+	file_agent_v1_agent_proto_msgTypes  = make([]protoimpl.MessageInfo, 155)
+	file_agent_v1_agent_proto_goTypes   = []any{
+		Evacuation(0),                        // 0: agent.v1.Evacuation
+		CheckpointKind(0),                    // 1: agent.v1.CheckpointKind
+		State(0),                             // 2: agent.v1.State
+		BuildState(0),                        // 3: agent.v1.BuildState
+		(*ListConnectionsRequest)(nil),       // 4: agent.v1.ListConnectionsRequest
+		(*ListConnectionsResponse)(nil),      // 5: agent.v1.ListConnectionsResponse
+		(*NodeConnection)(nil),               // 6: agent.v1.NodeConnection
+		(*SetNetworksRequest)(nil),           // 7: agent.v1.SetNetworksRequest
+		(*NetworkLink)(nil),                  // 8: agent.v1.NetworkLink
+		(*NetworkMachine)(nil),               // 9: agent.v1.NetworkMachine
+		(*NetworkOpening)(nil),               // 10: agent.v1.NetworkOpening
+		(*NetworkName)(nil),                  // 11: agent.v1.NetworkName
+		(*SetNetworksResponse)(nil),          // 12: agent.v1.SetNetworksResponse
+		(*NetworkMember)(nil),                // 13: agent.v1.NetworkMember
+		(*NetworkPeer)(nil),                  // 14: agent.v1.NetworkPeer
+		(*Volume)(nil),                       // 15: agent.v1.Volume
+		(*Storage)(nil),                      // 16: agent.v1.Storage
+		(*PutVolumeRequest)(nil),             // 17: agent.v1.PutVolumeRequest
+		(*PutVolumeResponse)(nil),            // 18: agent.v1.PutVolumeResponse
+		(*RemoveVolumeRequest)(nil),          // 19: agent.v1.RemoveVolumeRequest
+		(*RemoveVolumeResponse)(nil),         // 20: agent.v1.RemoveVolumeResponse
+		(*ResizeVolumeRequest)(nil),          // 21: agent.v1.ResizeVolumeRequest
+		(*ResizeVolumeResponse)(nil),         // 22: agent.v1.ResizeVolumeResponse
+		(*ReleaseVolumeRequest)(nil),         // 23: agent.v1.ReleaseVolumeRequest
+		(*ReleaseVolumeResponse)(nil),        // 24: agent.v1.ReleaseVolumeResponse
+		(*ListVolumesRequest)(nil),           // 25: agent.v1.ListVolumesRequest
+		(*ListVolumesResponse)(nil),          // 26: agent.v1.ListVolumesResponse
+		(*MeasureVolumeRequest)(nil),         // 27: agent.v1.MeasureVolumeRequest
+		(*MeasureVolumeResponse)(nil),        // 28: agent.v1.MeasureVolumeResponse
+		(*ProbeStorageRequest)(nil),          // 29: agent.v1.ProbeStorageRequest
+		(*ProbeStorageResponse)(nil),         // 30: agent.v1.ProbeStorageResponse
+		(*VolumeMount)(nil),                  // 31: agent.v1.VolumeMount
+		(*MountVolumeRequest)(nil),           // 32: agent.v1.MountVolumeRequest
+		(*MountVolumeResponse)(nil),          // 33: agent.v1.MountVolumeResponse
+		(*UnmountVolumeRequest)(nil),         // 34: agent.v1.UnmountVolumeRequest
+		(*UnmountVolumeResponse)(nil),        // 35: agent.v1.UnmountVolumeResponse
+		(*Peer)(nil),                         // 36: agent.v1.Peer
+		(*FetchRequest)(nil),                 // 37: agent.v1.FetchRequest
+		(*FetchResponse)(nil),                // 38: agent.v1.FetchResponse
+		(*StoreRequest)(nil),                 // 39: agent.v1.StoreRequest
+		(*StoreResponse)(nil),                // 40: agent.v1.StoreResponse
+		(*Parcel)(nil),                       // 41: agent.v1.Parcel
+		(*DepartRequest)(nil),                // 42: agent.v1.DepartRequest
+		(*DepartResponse)(nil),               // 43: agent.v1.DepartResponse
+		(*ReceiveRequest)(nil),               // 44: agent.v1.ReceiveRequest
+		(*ReceiveResponse)(nil),              // 45: agent.v1.ReceiveResponse
+		(*ArriveRequest)(nil),                // 46: agent.v1.ArriveRequest
+		(*ArriveResponse)(nil),               // 47: agent.v1.ArriveResponse
+		(*ReturnRequest)(nil),                // 48: agent.v1.ReturnRequest
+		(*ReturnResponse)(nil),               // 49: agent.v1.ReturnResponse
+		(*ForgetRequest)(nil),                // 50: agent.v1.ForgetRequest
+		(*ForgetResponse)(nil),               // 51: agent.v1.ForgetResponse
+		(*RecoverSandboxRequest)(nil),        // 52: agent.v1.RecoverSandboxRequest
+		(*RecoverSandboxResponse)(nil),       // 53: agent.v1.RecoverSandboxResponse
+		(*EvacuateRequest)(nil),              // 54: agent.v1.EvacuateRequest
+		(*EvacuateResponse)(nil),             // 55: agent.v1.EvacuateResponse
+		(*Remaining)(nil),                    // 56: agent.v1.Remaining
+		(*GuardRequest)(nil),                 // 57: agent.v1.GuardRequest
+		(*GuardResponse)(nil),                // 58: agent.v1.GuardResponse
+		(*Checkpoint)(nil),                   // 59: agent.v1.Checkpoint
+		(*GuestSettings)(nil),                // 60: agent.v1.GuestSettings
+		(*Startup)(nil),                      // 61: agent.v1.Startup
+		(*PauseRequest)(nil),                 // 62: agent.v1.PauseRequest
+		(*PauseResponse)(nil),                // 63: agent.v1.PauseResponse
+		(*ResumeRequest)(nil),                // 64: agent.v1.ResumeRequest
+		(*ResizeRequest)(nil),                // 65: agent.v1.ResizeRequest
+		(*ResizeResponse)(nil),               // 66: agent.v1.ResizeResponse
+		(*ResumeResponse)(nil),               // 67: agent.v1.ResumeResponse
+		(*SnapshotRequest)(nil),              // 68: agent.v1.SnapshotRequest
+		(*SnapshotResponse)(nil),             // 69: agent.v1.SnapshotResponse
+		(*RollbackRequest)(nil),              // 70: agent.v1.RollbackRequest
+		(*RollbackResponse)(nil),             // 71: agent.v1.RollbackResponse
+		(*RemoveCheckpointRequest)(nil),      // 72: agent.v1.RemoveCheckpointRequest
+		(*RemoveCheckpointResponse)(nil),     // 73: agent.v1.RemoveCheckpointResponse
+		(*CancelBuildRequest)(nil),           // 74: agent.v1.CancelBuildRequest
+		(*CancelBuildResponse)(nil),          // 75: agent.v1.CancelBuildResponse
+		(*PutFileRequest)(nil),               // 76: agent.v1.PutFileRequest
+		(*PutFileResponse)(nil),              // 77: agent.v1.PutFileResponse
+		(*PushRequest)(nil),                  // 78: agent.v1.PushRequest
+		(*PushResponse)(nil),                 // 79: agent.v1.PushResponse
+		(*ImageConfig)(nil),                  // 80: agent.v1.ImageConfig
+		(*DescribeImageRequest)(nil),         // 81: agent.v1.DescribeImageRequest
+		(*ResolveImageRequest)(nil),          // 82: agent.v1.ResolveImageRequest
+		(*ResolveImageResponse)(nil),         // 83: agent.v1.ResolveImageResponse
+		(*ImageLayer)(nil),                   // 84: agent.v1.ImageLayer
+		(*EstimatePullRequest)(nil),          // 85: agent.v1.EstimatePullRequest
+		(*EstimatePullResponse)(nil),         // 86: agent.v1.EstimatePullResponse
+		(*DescribeImageResponse)(nil),        // 87: agent.v1.DescribeImageResponse
+		(*Resources)(nil),                    // 88: agent.v1.Resources
+		(*Sandbox)(nil),                      // 89: agent.v1.Sandbox
+		(*Loss)(nil),                         // 90: agent.v1.Loss
+		(*RecoveryPoint)(nil),                // 91: agent.v1.RecoveryPoint
+		(*EgressRules)(nil),                  // 92: agent.v1.EgressRules
+		(*Ports)(nil),                        // 93: agent.v1.Ports
+		(*CreateRequest)(nil),                // 94: agent.v1.CreateRequest
+		(*CreateResponse)(nil),               // 95: agent.v1.CreateResponse
+		(*GetRequest)(nil),                   // 96: agent.v1.GetRequest
+		(*GetResponse)(nil),                  // 97: agent.v1.GetResponse
+		(*CancelCreateRequest)(nil),          // 98: agent.v1.CancelCreateRequest
+		(*CancelCreateResponse)(nil),         // 99: agent.v1.CancelCreateResponse
+		(*KillRequest)(nil),                  // 100: agent.v1.KillRequest
+		(*KillResponse)(nil),                 // 101: agent.v1.KillResponse
+		(*SetTimeoutRequest)(nil),            // 102: agent.v1.SetTimeoutRequest
+		(*SetTimeoutResponse)(nil),           // 103: agent.v1.SetTimeoutResponse
+		(*SetMetadataRequest)(nil),           // 104: agent.v1.SetMetadataRequest
+		(*SetMetadataResponse)(nil),          // 105: agent.v1.SetMetadataResponse
+		(*SetEgressRequest)(nil),             // 106: agent.v1.SetEgressRequest
+		(*SetEgressResponse)(nil),            // 107: agent.v1.SetEgressResponse
+		(*SetEgressCredentialsRequest)(nil),  // 108: agent.v1.SetEgressCredentialsRequest
+		(*SetEgressCredentialsResponse)(nil), // 109: agent.v1.SetEgressCredentialsResponse
+		(*EgressLogRequest)(nil),             // 110: agent.v1.EgressLogRequest
+		(*EgressEntry)(nil),                  // 111: agent.v1.EgressEntry
+		(*EgressLogResponse)(nil),            // 112: agent.v1.EgressLogResponse
+		(*MetricsRequest)(nil),               // 113: agent.v1.MetricsRequest
+		(*MetricSample)(nil),                 // 114: agent.v1.MetricSample
+		(*MetricsResponse)(nil),              // 115: agent.v1.MetricsResponse
+		(*LogsRequest)(nil),                  // 116: agent.v1.LogsRequest
+		(*LogEntry)(nil),                     // 117: agent.v1.LogEntry
+		(*LogsResponse)(nil),                 // 118: agent.v1.LogsResponse
+		(*BuildRequest)(nil),                 // 119: agent.v1.BuildRequest
+		(*BuildStep)(nil),                    // 120: agent.v1.BuildStep
+		(*BuildResponse)(nil),                // 121: agent.v1.BuildResponse
+		(*GetBuildRequest)(nil),              // 122: agent.v1.GetBuildRequest
+		(*GetBuildResponse)(nil),             // 123: agent.v1.GetBuildResponse
+		(*RemoveTemplateRequest)(nil),        // 124: agent.v1.RemoveTemplateRequest
+		(*RemoveTemplateResponse)(nil),       // 125: agent.v1.RemoveTemplateResponse
+		(*ListTemplateImagesRequest)(nil),    // 126: agent.v1.ListTemplateImagesRequest
+		(*ListTemplateImagesResponse)(nil),   // 127: agent.v1.ListTemplateImagesResponse
+		(*TemplateImage)(nil),                // 128: agent.v1.TemplateImage
+		(*ListUnusedImagesRequest)(nil),      // 129: agent.v1.ListUnusedImagesRequest
+		(*ListUnusedImagesResponse)(nil),     // 130: agent.v1.ListUnusedImagesResponse
+		(*EvictImageRequest)(nil),            // 131: agent.v1.EvictImageRequest
+		(*EvictImageResponse)(nil),           // 132: agent.v1.EvictImageResponse
+		(*StoreImageCopyRequest)(nil),        // 133: agent.v1.StoreImageCopyRequest
+		(*StoreImageCopyResponse)(nil),       // 134: agent.v1.StoreImageCopyResponse
+		(*ListImageCopiesRequest)(nil),       // 135: agent.v1.ListImageCopiesRequest
+		(*ListImageCopiesResponse)(nil),      // 136: agent.v1.ListImageCopiesResponse
+		(*RemoveImageCopyRequest)(nil),       // 137: agent.v1.RemoveImageCopyRequest
+		(*RemoveImageCopyResponse)(nil),      // 138: agent.v1.RemoveImageCopyResponse
+		(*Load)(nil),                         // 139: agent.v1.Load
+		(*HostProblem)(nil),                  // 140: agent.v1.HostProblem
+		nil,                                  // 141: agent.v1.Storage.ParametersEntry
+		nil,                                  // 142: agent.v1.FetchRequest.KeysEntry
+		nil,                                  // 143: agent.v1.StoreRequest.KeysEntry
+		nil,                                  // 144: agent.v1.ReceiveRequest.KeysEntry
+		nil,                                  // 145: agent.v1.GuestSettings.EnvEntry
+		nil,                                  // 146: agent.v1.ImageConfig.LabelsEntry
+		nil,                                  // 147: agent.v1.ResolveImageResponse.ManifestsEntry
+		nil,                                  // 148: agent.v1.DescribeImageResponse.EnvEntry
+		nil,                                  // 149: agent.v1.Sandbox.MetadataEntry
+		nil,                                  // 150: agent.v1.CreateRequest.MetadataEntry
+		nil,                                  // 151: agent.v1.CreateRequest.EnvEntry
+		nil,                                  // 152: agent.v1.CreateRequest.KeysEntry
+		nil,                                  // 153: agent.v1.SetMetadataRequest.MetadataEntry
+		nil,                                  // 154: agent.v1.LogEntry.FieldsEntry
+		nil,                                  // 155: agent.v1.BuildRequest.RunEnvEntry
+		nil,                                  // 156: agent.v1.BuildRequest.SecretsEntry
+		nil,                                  // 157: agent.v1.BuildRequest.ManifestsEntry
+		nil,                                  // 158: agent.v1.ListImageCopiesResponse.CopiesEntry
+		(*timestamppb.Timestamp)(nil),        // 159: google.protobuf.Timestamp
+		(*durationpb.Duration)(nil),          // 160: google.protobuf.Duration
+	}
+)
+
 var file_agent_v1_agent_proto_depIdxs = []int32{
 	6,   // 0: agent.v1.ListConnectionsResponse.connections:type_name -> agent.v1.NodeConnection
 	159, // 1: agent.v1.NodeConnection.last_handshake:type_name -> google.protobuf.Timestamp

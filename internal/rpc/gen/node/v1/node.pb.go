@@ -9,14 +9,15 @@
 package nodev1
 
 import (
+	reflect "reflect"
+	sync "sync"
+	unsafe "unsafe"
+
 	v1 "github.com/cloister-dev/cloister/internal/rpc/gen/agent/v1"
 	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
 	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 	durationpb "google.golang.org/protobuf/types/known/durationpb"
 	timestamppb "google.golang.org/protobuf/types/known/timestamppb"
-	reflect "reflect"
-	sync "sync"
-	unsafe "unsafe"
 )
 
 const (
@@ -46,15 +47,15 @@ type RegisterRequest struct {
 	Machine *v1.Resources `protobuf:"bytes,13,opt,name=machine,proto3" json:"machine,omitempty"`
 	// The checkpoints that it stores as replicas for other nodes.
 	ReplicaIds []string `protobuf:"bytes,14,rep,name=replica_ids,json=replicaIds,proto3" json:"replica_ids,omitempty"`
-	// With some capabilities of the first engine, this announces the level to servers before 0.6.
+	// Unused.
 	Rights int32 `protobuf:"varint,15,opt,name=rights,proto3" json:"rights,omitempty"`
-	// The prefixes from the node's last SetNetworks, for a server that was restored from a backup. Nodes before 0.3 send none.
+	// The prefixes from the node's last SetNetworks, for a server that was restored from a backup.
 	NetworkPrefixes []string `protobuf:"bytes,16,rep,name=network_prefixes,json=networkPrefixes,proto3" json:"network_prefixes,omitempty"`
 	// Why the node lacks an optional engine, by the name that it would have in engines.
 	MissingEngines map[string]string `protobuf:"bytes,17,rep,name=missing_engines,json=missingEngines,proto3" json:"missing_engines,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	// The names of the only projects that the node wants to serve; empty for all. They cannot widen what the server has stored.
 	Projects []string `protobuf:"bytes,18,rep,name=projects,proto3" json:"projects,omitempty"`
-	// The node's types.Level. Nodes before 0.6 omit it.
+	// The node's types.Level.
 	Level int32 `protobuf:"varint,19,opt,name=level,proto3" json:"level,omitempty"`
 	// The IPv4 ADDRESS:PORT pairs of the daemon's own ports, which no project can be granted.
 	Listeners     []string `protobuf:"bytes,30,rep,name=listeners,proto3" json:"listeners,omitempty"`
@@ -301,9 +302,9 @@ type RegisterResponse struct {
 	// The server has all changes up to this number. 0 requests a full report.
 	AcknowledgedSequence int64 `protobuf:"varint,3,opt,name=acknowledged_sequence,json=acknowledgedSequence,proto3" json:"acknowledged_sequence,omitempty"`
 	// SHA-256 digests, in hex, of the sentry binaries of all releases that a server of the cluster has run. A node accepts no other
-	// sentry from a peer or the bucket. Servers of 0.1 and 0.2 send none.
+	// sentry from a peer or the bucket.
 	TrustedSentries []string `protobuf:"bytes,4,rep,name=trusted_sentries,json=trustedSentries,proto3" json:"trusted_sentries,omitempty"`
-	// The certificate of the egress CA as PEM, for sandboxes with header injection. Servers of 0.1 and 0.2 send none.
+	// The certificate of the egress CA as PEM, for sandboxes with header injection.
 	EgressCa string `protobuf:"bytes,5,opt,name=egress_ca,json=egressCa,proto3" json:"egress_ca,omitempty"`
 	// The server sends the node only the data of RegisterRequest.projects. Without this, a dedicated node rejects data whose project it
 	// cannot tell.
@@ -312,7 +313,7 @@ type RegisterResponse struct {
 	RequireKvm bool `protobuf:"varint,7,opt,name=require_kvm,json=requireKvm,proto3" json:"require_kvm,omitempty"`
 	// As in ReportResponse.
 	ImageFormat int64 `protobuf:"varint,40,opt,name=image_format,json=imageFormat,proto3" json:"image_format,omitempty"`
-	// Verifies the grants that peers present to this node. Servers before 0.5 send none.
+	// Verifies the grants that peers present to this node.
 	GrantKey []byte `protobuf:"bytes,50,opt,name=grant_key,json=grantKey,proto3" json:"grant_key,omitempty"`
 	// As in ReportResponse.
 	RequireGrants bool `protobuf:"varint,51,opt,name=require_grants,json=requireGrants,proto3" json:"require_grants,omitempty"`
@@ -439,11 +440,11 @@ type ReportRequest struct {
 	Stopping bool `protobuf:"varint,9,opt,name=stopping,proto3" json:"stopping,omitempty"`
 	// The cumulative CPU time of guests, sent periodically and once more after they exit.
 	Uses []*GuestUse `protobuf:"bytes,10,rep,name=uses,proto3" json:"uses,omitempty"`
-	// Paused sandboxes that a sandbox of this node has tried to reach in their network. Servers before 0.3 ignore it.
+	// Paused sandboxes that a sandbox of this node has tried to reach in their network.
 	Wake []string `protobuf:"bytes,11,rep,name=wake,proto3" json:"wake,omitempty"`
 	// The results of volume backups since the last acknowledged report.
 	VolumeCopies []*VolumeCopy `protobuf:"bytes,20,rep,name=volume_copies,json=volumeCopies,proto3" json:"volume_copies,omitempty"`
-	// The version of the private services that the node enforces. Nodes before 0.5 send none.
+	// The version of the private services that the node enforces.
 	ServicesVersion *string `protobuf:"bytes,30,opt,name=services_version,json=servicesVersion,proto3,oneof" json:"services_version,omitempty"`
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
@@ -786,7 +787,7 @@ type Change struct {
 	Sandbox *v1.Sandbox `protobuf:"bytes,4,opt,name=sandbox,proto3" json:"sandbox,omitempty"`
 	// Human-readable detail in addition to the sandbox's state and reason.
 	Message string `protobuf:"bytes,5,opt,name=message,proto3" json:"message,omitempty"`
-	// An activity.Activity as JSON. Nodes before 0.6 send none, and neither does a full report for an acknowledged change.
+	// An activity.Activity as JSON. A full report has none for an acknowledged change.
 	Activity      []byte `protobuf:"bytes,6,opt,name=activity,proto3" json:"activity,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -884,7 +885,7 @@ type ReportResponse struct {
 	Services map[string]string `protobuf:"bytes,31,rep,name=services,proto3" json:"services,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	// The format of the images that the node builds. 0 means 1.
 	ImageFormat int64 `protobuf:"varint,40,opt,name=image_format,json=imageFormat,proto3" json:"image_format,omitempty"`
-	// The upgrade to 0.5 is finished, so the node serves no peer without a grant.
+	// Always true. A node of 0.6 otherwise serves peers without a grant.
 	RequireGrants bool `protobuf:"varint,51,opt,name=require_grants,json=requireGrants,proto3" json:"require_grants,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1190,28 +1191,31 @@ func file_node_v1_node_proto_rawDescGZIP() []byte {
 	return file_node_v1_node_proto_rawDescData
 }
 
-var file_node_v1_node_proto_msgTypes = make([]protoimpl.MessageInfo, 13)
-var file_node_v1_node_proto_goTypes = []any{
-	(*RegisterRequest)(nil),       // 0: node.v1.RegisterRequest
-	(*Engine)(nil),                // 1: node.v1.Engine
-	(*RegisterResponse)(nil),      // 2: node.v1.RegisterResponse
-	(*ReportRequest)(nil),         // 3: node.v1.ReportRequest
-	(*GuestUse)(nil),              // 4: node.v1.GuestUse
-	(*VolumeCopy)(nil),            // 5: node.v1.VolumeCopy
-	(*Refusal)(nil),               // 6: node.v1.Refusal
-	(*Change)(nil),                // 7: node.v1.Change
-	(*ReportResponse)(nil),        // 8: node.v1.ReportResponse
-	(*EvacuationProgress)(nil),    // 9: node.v1.EvacuationProgress
-	nil,                           // 10: node.v1.RegisterRequest.LabelsEntry
-	nil,                           // 11: node.v1.RegisterRequest.MissingEnginesEntry
-	nil,                           // 12: node.v1.ReportResponse.ServicesEntry
-	(*v1.Resources)(nil),          // 13: agent.v1.Resources
-	(*v1.Load)(nil),               // 14: agent.v1.Load
-	(*timestamppb.Timestamp)(nil), // 15: google.protobuf.Timestamp
-	(*v1.Sandbox)(nil),            // 16: agent.v1.Sandbox
-	(*durationpb.Duration)(nil),   // 17: google.protobuf.Duration
-	(*v1.Remaining)(nil),          // 18: agent.v1.Remaining
-}
+var (
+	file_node_v1_node_proto_msgTypes = make([]protoimpl.MessageInfo, 13)
+	file_node_v1_node_proto_goTypes  = []any{
+		(*RegisterRequest)(nil),       // 0: node.v1.RegisterRequest
+		(*Engine)(nil),                // 1: node.v1.Engine
+		(*RegisterResponse)(nil),      // 2: node.v1.RegisterResponse
+		(*ReportRequest)(nil),         // 3: node.v1.ReportRequest
+		(*GuestUse)(nil),              // 4: node.v1.GuestUse
+		(*VolumeCopy)(nil),            // 5: node.v1.VolumeCopy
+		(*Refusal)(nil),               // 6: node.v1.Refusal
+		(*Change)(nil),                // 7: node.v1.Change
+		(*ReportResponse)(nil),        // 8: node.v1.ReportResponse
+		(*EvacuationProgress)(nil),    // 9: node.v1.EvacuationProgress
+		nil,                           // 10: node.v1.RegisterRequest.LabelsEntry
+		nil,                           // 11: node.v1.RegisterRequest.MissingEnginesEntry
+		nil,                           // 12: node.v1.ReportResponse.ServicesEntry
+		(*v1.Resources)(nil),          // 13: agent.v1.Resources
+		(*v1.Load)(nil),               // 14: agent.v1.Load
+		(*timestamppb.Timestamp)(nil), // 15: google.protobuf.Timestamp
+		(*v1.Sandbox)(nil),            // 16: agent.v1.Sandbox
+		(*durationpb.Duration)(nil),   // 17: google.protobuf.Duration
+		(*v1.Remaining)(nil),          // 18: agent.v1.Remaining
+	}
+)
+
 var file_node_v1_node_proto_depIdxs = []int32{
 	1,  // 0: node.v1.RegisterRequest.engines:type_name -> node.v1.Engine
 	13, // 1: node.v1.RegisterRequest.capacity:type_name -> agent.v1.Resources

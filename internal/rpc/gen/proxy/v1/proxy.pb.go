@@ -9,14 +9,15 @@
 package proxyv1
 
 import (
+	reflect "reflect"
+	sync "sync"
+	unsafe "unsafe"
+
 	v1 "github.com/cloister-dev/cloister/internal/rpc/gen/agent/v1"
 	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
 	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 	durationpb "google.golang.org/protobuf/types/known/durationpb"
 	timestamppb "google.golang.org/protobuf/types/known/timestamppb"
-	reflect "reflect"
-	sync "sync"
-	unsafe "unsafe"
 )
 
 const (
@@ -197,9 +198,9 @@ type Route struct {
 	AccessSum []byte `protobuf:"bytes,11,opt,name=access_sum,json=accessSum,proto3" json:"access_sum,omitempty"`
 	// The guest agent's token, if it differs from the access token.
 	AgentToken string `protobuf:"bytes,12,opt,name=agent_token,json=agentToken,proto3" json:"agent_token,omitempty"`
-	// Why the sandbox does not execute. Releases before 0.5 omit it.
+	// Why the sandbox does not execute.
 	Cause string `protobuf:"bytes,13,opt,name=cause,proto3" json:"cause,omitempty"`
-	// The server will resume or recover the sandbox. Releases before 0.6 omit it.
+	// The server will resume or recover the sandbox.
 	Interrupted   bool `protobuf:"varint,14,opt,name=interrupted,proto3" json:"interrupted,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1291,7 +1292,7 @@ type Proxy struct {
 	// The routing table that it has, as in WatchRequest.
 	Table        string `protobuf:"bytes,6,opt,name=table,proto3" json:"table,omitempty"`
 	TableVersion int64  `protobuf:"varint,7,opt,name=table_version,json=tableVersion,proto3" json:"table_version,omitempty"`
-	// The proxy's types.Level. Proxies of 0.4 and 0.5 send 3.
+	// The proxy's types.Level.
 	Rights        int32 `protobuf:"varint,8,opt,name=rights,proto3" json:"rights,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1574,34 +1575,37 @@ func file_proxy_v1_proxy_proto_rawDescGZIP() []byte {
 	return file_proxy_v1_proxy_proto_rawDescData
 }
 
-var file_proxy_v1_proxy_proto_msgTypes = make([]protoimpl.MessageInfo, 21)
-var file_proxy_v1_proxy_proto_goTypes = []any{
-	(*WatchRequest)(nil),          // 0: proxy.v1.WatchRequest
-	(*WatchResponse)(nil),         // 1: proxy.v1.WatchResponse
-	(*Route)(nil),                 // 2: proxy.v1.Route
-	(*Node)(nil),                  // 3: proxy.v1.Node
-	(*PositionRequest)(nil),       // 4: proxy.v1.PositionRequest
-	(*PositionResponse)(nil),      // 5: proxy.v1.PositionResponse
-	(*LookupRequest)(nil),         // 6: proxy.v1.LookupRequest
-	(*LookupResponse)(nil),        // 7: proxy.v1.LookupResponse
-	(*WakeRequest)(nil),           // 8: proxy.v1.WakeRequest
-	(*WakeResponse)(nil),          // 9: proxy.v1.WakeResponse
-	(*SignRequest)(nil),           // 10: proxy.v1.SignRequest
-	(*SignResponse)(nil),          // 11: proxy.v1.SignResponse
-	(*CheckHoldersRequest)(nil),   // 12: proxy.v1.CheckHoldersRequest
-	(*CheckHoldersResponse)(nil),  // 13: proxy.v1.CheckHoldersResponse
-	(*ListHoldersRequest)(nil),    // 14: proxy.v1.ListHoldersRequest
-	(*ListHoldersResponse)(nil),   // 15: proxy.v1.ListHoldersResponse
-	(*KeyHolders)(nil),            // 16: proxy.v1.KeyHolders
-	(*Activity)(nil),              // 17: proxy.v1.Activity
-	(*ReportRequest)(nil),         // 18: proxy.v1.ReportRequest
-	(*Proxy)(nil),                 // 19: proxy.v1.Proxy
-	(*ReportResponse)(nil),        // 20: proxy.v1.ReportResponse
-	(v1.State)(0),                 // 21: agent.v1.State
-	(*v1.Ports)(nil),              // 22: agent.v1.Ports
-	(*timestamppb.Timestamp)(nil), // 23: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),   // 24: google.protobuf.Duration
-}
+var (
+	file_proxy_v1_proxy_proto_msgTypes = make([]protoimpl.MessageInfo, 21)
+	file_proxy_v1_proxy_proto_goTypes  = []any{
+		(*WatchRequest)(nil),          // 0: proxy.v1.WatchRequest
+		(*WatchResponse)(nil),         // 1: proxy.v1.WatchResponse
+		(*Route)(nil),                 // 2: proxy.v1.Route
+		(*Node)(nil),                  // 3: proxy.v1.Node
+		(*PositionRequest)(nil),       // 4: proxy.v1.PositionRequest
+		(*PositionResponse)(nil),      // 5: proxy.v1.PositionResponse
+		(*LookupRequest)(nil),         // 6: proxy.v1.LookupRequest
+		(*LookupResponse)(nil),        // 7: proxy.v1.LookupResponse
+		(*WakeRequest)(nil),           // 8: proxy.v1.WakeRequest
+		(*WakeResponse)(nil),          // 9: proxy.v1.WakeResponse
+		(*SignRequest)(nil),           // 10: proxy.v1.SignRequest
+		(*SignResponse)(nil),          // 11: proxy.v1.SignResponse
+		(*CheckHoldersRequest)(nil),   // 12: proxy.v1.CheckHoldersRequest
+		(*CheckHoldersResponse)(nil),  // 13: proxy.v1.CheckHoldersResponse
+		(*ListHoldersRequest)(nil),    // 14: proxy.v1.ListHoldersRequest
+		(*ListHoldersResponse)(nil),   // 15: proxy.v1.ListHoldersResponse
+		(*KeyHolders)(nil),            // 16: proxy.v1.KeyHolders
+		(*Activity)(nil),              // 17: proxy.v1.Activity
+		(*ReportRequest)(nil),         // 18: proxy.v1.ReportRequest
+		(*Proxy)(nil),                 // 19: proxy.v1.Proxy
+		(*ReportResponse)(nil),        // 20: proxy.v1.ReportResponse
+		v1.State(0),                   // 21: agent.v1.State
+		(*v1.Ports)(nil),              // 22: agent.v1.Ports
+		(*timestamppb.Timestamp)(nil), // 23: google.protobuf.Timestamp
+		(*durationpb.Duration)(nil),   // 24: google.protobuf.Duration
+	}
+)
+
 var file_proxy_v1_proxy_proto_depIdxs = []int32{
 	2,  // 0: proxy.v1.WatchResponse.routes:type_name -> proxy.v1.Route
 	3,  // 1: proxy.v1.WatchResponse.nodes:type_name -> proxy.v1.Node

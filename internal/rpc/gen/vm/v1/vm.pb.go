@@ -9,14 +9,15 @@
 package vmv1
 
 import (
+	reflect "reflect"
+	sync "sync"
+	unsafe "unsafe"
+
 	v1 "github.com/cloister-dev/cloister/internal/rpc/gen/agent/v1"
 	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
 	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 	durationpb "google.golang.org/protobuf/types/known/durationpb"
 	timestamppb "google.golang.org/protobuf/types/known/timestamppb"
-	reflect "reflect"
-	sync "sync"
-	unsafe "unsafe"
 )
 
 const (
@@ -49,11 +50,11 @@ type Machine struct {
 	User string `protobuf:"bytes,15,opt,name=user,proto3" json:"user,omitempty"`
 	// The VM is moving to or from another node, and does not start until Settle. Set only by nodes.
 	Moving bool `protobuf:"varint,16,opt,name=moving,proto3" json:"moving,omitempty"`
-	// The guest agent's token since the VM was powered on; empty while it is off. Set only by nodes, and not by earlier versions.
+	// The guest agent's token since the VM was powered on; empty while it is off. Set only by nodes.
 	AgentToken string `protobuf:"bytes,17,opt,name=agent_token,json=agentToken,proto3" json:"agent_token,omitempty"`
-	// The guest's known IP addresses. Set only by nodes, and not by earlier versions.
+	// The guest's known IP addresses. Set only by nodes.
 	Addresses []string `protobuf:"bytes,18,rep,name=addresses,proto3" json:"addresses,omitempty"`
-	// Its node recorded the CPU features that the running guest booted with. Only from nodes, and not from those of version 0.2 or earlier.
+	// Its node recorded the CPU features that the running guest booted with. Only from nodes.
 	CpuRecorded bool `protobuf:"varint,19,opt,name=cpu_recorded,json=cpuRecorded,proto3" json:"cpu_recorded,omitempty"`
 	// Its network and its address there; empty for none. Only for nodes with the label cloister.dev/vm-networks.
 	Network        string `protobuf:"bytes,30,opt,name=network,proto3" json:"network,omitempty"`
@@ -62,7 +63,7 @@ type Machine struct {
 	Egress *v1.EgressRules `protobuf:"bytes,32,opt,name=egress,proto3" json:"egress,omitempty"`
 	// Only for nodes with the label cloister.dev/vm-hardware.
 	Hardware *Hardware `protobuf:"bytes,33,opt,name=hardware,proto3" json:"hardware,omitempty"`
-	// booting, ready or no_agent while the VM runs. Only from nodes, and not from those of version 0.2 or earlier.
+	// booting, ready or no_agent while the VM runs. Only from nodes.
 	Readiness     string `protobuf:"bytes,34,opt,name=readiness,proto3" json:"readiness,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -552,7 +553,7 @@ type Status struct {
 	State  string                 `protobuf:"bytes,1,opt,name=state,proto3" json:"state,omitempty"`
 	Reason string                 `protobuf:"bytes,2,opt,name=reason,proto3" json:"reason,omitempty"`
 	Since  *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=since,proto3" json:"since,omitempty"`
-	// Why the node has paused or stopped the VM: "low_disk" or "shutdown". Nodes before 0.6 send only the reason.
+	// Why the node has paused or stopped the VM: "low_disk" or "shutdown".
 	Cause string `protobuf:"bytes,4,opt,name=cause,proto3" json:"cause,omitempty"`
 	// The node will start the stopped VM again without a request.
 	Interrupted   bool `protobuf:"varint,5,opt,name=interrupted,proto3" json:"interrupted,omitempty"`
@@ -844,9 +845,8 @@ func (x *RemoveMachineRequest) GetId() string {
 }
 
 type RemoveMachineResponse struct {
-	state protoimpl.MessageState `protogen:"open.v1"`
-	// Nodes before 0.5 leave it unset.
-	Load          *v1.Load `protobuf:"bytes,1,opt,name=load,proto3" json:"load,omitempty"`
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Load          *v1.Load               `protobuf:"bytes,1,opt,name=load,proto3" json:"load,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1050,7 +1050,7 @@ func (x *CommandRequest) GetReservation() uint64 {
 type CommandResponse struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Machine *Machine               `protobuf:"bytes,1,opt,name=machine,proto3" json:"machine,omitempty"`
-	// The node's load after the action. Earlier versions leave it unset.
+	// The node's load after the action.
 	Load          *v1.Load `protobuf:"bytes,2,opt,name=load,proto3" json:"load,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1160,11 +1160,11 @@ type FollowResponse struct {
 	Accel string `protobuf:"bytes,3,opt,name=accel,proto3" json:"accel,omitempty"`
 	// Why the node cannot run VMs; empty if it can.
 	Lacks string `protobuf:"bytes,4,opt,name=lacks,proto3" json:"lacks,omitempty"`
-	// The node can send and receive running VMs. Earlier versions cannot.
+	// Always true, like the next two. A server of 0.6 needs them to move a running VM.
 	MovesRunning bool `protobuf:"varint,5,opt,name=moves_running,json=movesRunning,proto3" json:"moves_running,omitempty"`
-	// VMs keep running while they move to or from the node. With an earlier version they are frozen for the whole move.
+	// VMs keep running while they move to or from the node.
 	MovesLive bool `protobuf:"varint,6,opt,name=moves_live,json=movesLive,proto3" json:"moves_live,omitempty"`
-	// It gives an arriving VM exactly its recorded CPU features, or rejects it. Nodes of version 0.2 or earlier use their own.
+	// It gives an arriving VM exactly its recorded CPU features, or rejects it.
 	KeepsCpu bool `protobuf:"varint,7,opt,name=keeps_cpu,json=keepsCpu,proto3" json:"keeps_cpu,omitempty"`
 	// The limit for the memory of all running VMs. 0 means that only the limit shared with sandboxes applies.
 	MemoryLimitBytes int64 `protobuf:"varint,8,opt,name=memory_limit_bytes,json=memoryLimitBytes,proto3" json:"memory_limit_bytes,omitempty"`
@@ -1381,31 +1381,34 @@ func file_vm_v1_vm_proto_rawDescGZIP() []byte {
 	return file_vm_v1_vm_proto_rawDescData
 }
 
-var file_vm_v1_vm_proto_msgTypes = make([]protoimpl.MessageInfo, 18)
-var file_vm_v1_vm_proto_goTypes = []any{
-	(*Machine)(nil),               // 0: vm.v1.Machine
-	(*Hardware)(nil),              // 1: vm.v1.Hardware
-	(*Disc)(nil),                  // 2: vm.v1.Disc
-	(*MachineSnapshot)(nil),       // 3: vm.v1.MachineSnapshot
-	(*SnapshotRequest)(nil),       // 4: vm.v1.SnapshotRequest
-	(*SnapshotResponse)(nil),      // 5: vm.v1.SnapshotResponse
-	(*Status)(nil),                // 6: vm.v1.Status
-	(*PutMachineRequest)(nil),     // 7: vm.v1.PutMachineRequest
-	(*FirstBoot)(nil),             // 8: vm.v1.FirstBoot
-	(*PutMachineResponse)(nil),    // 9: vm.v1.PutMachineResponse
-	(*RemoveMachineRequest)(nil),  // 10: vm.v1.RemoveMachineRequest
-	(*RemoveMachineResponse)(nil), // 11: vm.v1.RemoveMachineResponse
-	(*SettleRequest)(nil),         // 12: vm.v1.SettleRequest
-	(*SettleResponse)(nil),        // 13: vm.v1.SettleResponse
-	(*CommandRequest)(nil),        // 14: vm.v1.CommandRequest
-	(*CommandResponse)(nil),       // 15: vm.v1.CommandResponse
-	(*FollowRequest)(nil),         // 16: vm.v1.FollowRequest
-	(*FollowResponse)(nil),        // 17: vm.v1.FollowResponse
-	(*timestamppb.Timestamp)(nil), // 18: google.protobuf.Timestamp
-	(*v1.EgressRules)(nil),        // 19: agent.v1.EgressRules
-	(*v1.Load)(nil),               // 20: agent.v1.Load
-	(*durationpb.Duration)(nil),   // 21: google.protobuf.Duration
-}
+var (
+	file_vm_v1_vm_proto_msgTypes = make([]protoimpl.MessageInfo, 18)
+	file_vm_v1_vm_proto_goTypes  = []any{
+		(*Machine)(nil),               // 0: vm.v1.Machine
+		(*Hardware)(nil),              // 1: vm.v1.Hardware
+		(*Disc)(nil),                  // 2: vm.v1.Disc
+		(*MachineSnapshot)(nil),       // 3: vm.v1.MachineSnapshot
+		(*SnapshotRequest)(nil),       // 4: vm.v1.SnapshotRequest
+		(*SnapshotResponse)(nil),      // 5: vm.v1.SnapshotResponse
+		(*Status)(nil),                // 6: vm.v1.Status
+		(*PutMachineRequest)(nil),     // 7: vm.v1.PutMachineRequest
+		(*FirstBoot)(nil),             // 8: vm.v1.FirstBoot
+		(*PutMachineResponse)(nil),    // 9: vm.v1.PutMachineResponse
+		(*RemoveMachineRequest)(nil),  // 10: vm.v1.RemoveMachineRequest
+		(*RemoveMachineResponse)(nil), // 11: vm.v1.RemoveMachineResponse
+		(*SettleRequest)(nil),         // 12: vm.v1.SettleRequest
+		(*SettleResponse)(nil),        // 13: vm.v1.SettleResponse
+		(*CommandRequest)(nil),        // 14: vm.v1.CommandRequest
+		(*CommandResponse)(nil),       // 15: vm.v1.CommandResponse
+		(*FollowRequest)(nil),         // 16: vm.v1.FollowRequest
+		(*FollowResponse)(nil),        // 17: vm.v1.FollowResponse
+		(*timestamppb.Timestamp)(nil), // 18: google.protobuf.Timestamp
+		(*v1.EgressRules)(nil),        // 19: agent.v1.EgressRules
+		(*v1.Load)(nil),               // 20: agent.v1.Load
+		(*durationpb.Duration)(nil),   // 21: google.protobuf.Duration
+	}
+)
+
 var file_vm_v1_vm_proto_depIdxs = []int32{
 	18, // 0: vm.v1.Machine.created_at:type_name -> google.protobuf.Timestamp
 	6,  // 1: vm.v1.Machine.status:type_name -> vm.v1.Status

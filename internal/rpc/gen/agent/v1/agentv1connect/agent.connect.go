@@ -6,12 +6,13 @@
 package agentv1connect
 
 import (
-	connect "connectrpc.com/connect"
 	context "context"
 	errors "errors"
-	v1 "github.com/cloister-dev/cloister/internal/rpc/gen/agent/v1"
 	http "net/http"
 	strings "strings"
+
+	connect "connectrpc.com/connect"
+	v1 "github.com/cloister-dev/cloister/internal/rpc/gen/agent/v1"
 )
 
 // This is a compile-time assertion to ensure that this generated file and the connect package are
@@ -171,21 +172,21 @@ const (
 type AgentServiceClient interface {
 	// Create admits and starts a sandbox, and returns it once it runs. RESOURCE_EXHAUSTED means "try the next candidate".
 	Create(context.Context, *v1.CreateRequest) (*v1.CreateResponse, error)
-	// CancelCreate aborts a Create that is in flight, whose response then tells the outcome. Nodes before 0.5 return UNIMPLEMENTED.
+	// CancelCreate aborts a Create that is in flight, whose response then tells the outcome.
 	CancelCreate(context.Context, *v1.CancelCreateRequest) (*v1.CancelCreateResponse, error)
 	Get(context.Context, *v1.GetRequest) (*v1.GetResponse, error)
 	// Kill stops a sandbox and frees its resources. It returns NOT_FOUND if the sandbox has already stopped.
 	Kill(context.Context, *v1.KillRequest) (*v1.KillResponse, error)
 	SetTimeout(context.Context, *v1.SetTimeoutRequest) (*v1.SetTimeoutResponse, error)
-	// SetMetadata replaces the metadata of a running sandbox. Nodes of earlier versions return UNIMPLEMENTED.
+	// SetMetadata replaces the metadata of a running sandbox.
 	SetMetadata(context.Context, *v1.SetMetadataRequest) (*v1.SetMetadataResponse, error)
 	// SetEgress replaces the outbound rules of a running sandbox, and returns once they are enforced. It returns FAILED_PRECONDITION for a
-	// paused sandbox. Nodes of earlier versions return UNIMPLEMENTED.
+	// paused sandbox.
 	SetEgress(context.Context, *v1.SetEgressRequest) (*v1.SetEgressResponse, error)
-	// EgressLog returns the decisions on a sandbox's outbound traffic, oldest first. Nodes of earlier versions return UNIMPLEMENTED.
+	// EgressLog returns the decisions on a sandbox's outbound traffic, oldest first.
 	EgressLog(context.Context, *v1.EgressLogRequest) (*v1.EgressLogResponse, error)
 	// SetEgressCredentials gives a sandbox's egress filter the values to inject. The node keeps them in memory only, and ignores them unless
-	// the sandbox has a network and rules of that revision. Nodes of earlier versions return UNIMPLEMENTED.
+	// the sandbox has a network and rules of that revision.
 	SetEgressCredentials(context.Context, *v1.SetEgressCredentialsRequest) (*v1.SetEgressCredentialsResponse, error)
 	Metrics(context.Context, *v1.MetricsRequest) (*v1.MetricsResponse, error)
 	Logs(context.Context, *v1.LogsRequest) (*v1.LogsResponse, error)
@@ -200,12 +201,11 @@ type AgentServiceClient interface {
 	// Push starts writing a template's image to a registry or an archive. GetBuild and CancelBuild treat it like a build.
 	Push(context.Context, *v1.PushRequest) (*v1.PushResponse, error)
 	RemoveTemplate(context.Context, *v1.RemoveTemplateRequest) (*v1.RemoveTemplateResponse, error)
-	// ListTemplateImages returns the references that RemoveTemplate drops. Nodes before 0.3 return UNIMPLEMENTED.
+	// ListTemplateImages returns the references that RemoveTemplate drops.
 	ListTemplateImages(context.Context, *v1.ListTemplateImagesRequest) (*v1.ListTemplateImagesResponse, error)
-	// ListUnusedImages returns the images that the node would evict. Nodes before 0.3 return UNIMPLEMENTED.
+	// ListUnusedImages returns the images that the node would evict.
 	ListUnusedImages(context.Context, *v1.ListUnusedImagesRequest) (*v1.ListUnusedImagesResponse, error)
-	// EvictImage deletes an unused image if the node is low on disk space and enough peers, or the bucket, have it. Nodes before 0.3
-	// return UNIMPLEMENTED, also for the next three calls.
+	// EvictImage deletes an unused image if the node is low on disk space and enough peers, or the bucket, have it.
 	EvictImage(context.Context, *v1.EvictImageRequest) (*v1.EvictImageResponse, error)
 	// StoreImageCopy uploads an image to the bucket, as the copy HEX/KEY-ID/BUILD. It succeeds if that copy is already complete.
 	StoreImageCopy(context.Context, *v1.StoreImageCopyRequest) (*v1.StoreImageCopyResponse, error)
@@ -218,7 +218,7 @@ type AgentServiceClient interface {
 	DescribeImage(context.Context, *v1.DescribeImageRequest) (*v1.DescribeImageResponse, error)
 	// ResolveImage returns the digest of the manifest that a registry has under an image name.
 	ResolveImage(context.Context, *v1.ResolveImageRequest) (*v1.ResolveImageResponse, error)
-	// EstimatePull reports what a pull of some layers would cost. Nodes before 0.5 do not implement it.
+	// EstimatePull reports what a pull of some layers would cost.
 	EstimatePull(context.Context, *v1.EstimatePullRequest) (*v1.EstimatePullResponse, error)
 	// Pause checkpoints a running sandbox and frees its CPU and memory. It returns FAILED_PRECONDITION for a paused sandbox.
 	Pause(context.Context, *v1.PauseRequest) (*v1.PauseResponse, error)
@@ -268,13 +268,13 @@ type AgentServiceClient interface {
 	ResizeVolume(context.Context, *v1.ResizeVolumeRequest) (*v1.ResizeVolumeResponse, error)
 	// ReleaseVolume detaches a volume so that another node can take it over. The server ensures that it is not mounted on this node.
 	ReleaseVolume(context.Context, *v1.ReleaseVolumeRequest) (*v1.ReleaseVolumeResponse, error)
-	// ListVolumes returns the volumes that the node stores or has attached. Nodes before 0.3 return UNIMPLEMENTED.
+	// ListVolumes returns the volumes that the node stores or has attached.
 	ListVolumes(context.Context, *v1.ListVolumesRequest) (*v1.ListVolumesResponse, error)
-	// MeasureVolume adds up the disk space of a volume's files. Nodes before 0.3 return UNIMPLEMENTED.
+	// MeasureVolume adds up the disk space of a volume's files.
 	MeasureVolume(context.Context, *v1.MeasureVolumeRequest) (*v1.MeasureVolumeResponse, error)
-	// MountVolume mounts a volume of this node in a running sandbox. It is idempotent. Nodes before 0.4 return UNIMPLEMENTED.
+	// MountVolume mounts a volume of this node in a running sandbox. It is idempotent.
 	MountVolume(context.Context, *v1.MountVolumeRequest) (*v1.MountVolumeResponse, error)
-	// UnmountVolume removes a mount from a running sandbox. It is idempotent. Nodes before 0.5 return UNIMPLEMENTED.
+	// UnmountVolume removes a mount from a running sandbox. It is idempotent.
 	UnmountVolume(context.Context, *v1.UnmountVolumeRequest) (*v1.UnmountVolumeResponse, error)
 	// ProbeStorage tests whether the node can use a storage backend, and measures its speed.
 	ProbeStorage(context.Context, *v1.ProbeStorageRequest) (*v1.ProbeStorageResponse, error)
@@ -1154,21 +1154,21 @@ func (c *agentServiceClient) ListConnections(ctx context.Context, req *v1.ListCo
 type AgentServiceHandler interface {
 	// Create admits and starts a sandbox, and returns it once it runs. RESOURCE_EXHAUSTED means "try the next candidate".
 	Create(context.Context, *v1.CreateRequest) (*v1.CreateResponse, error)
-	// CancelCreate aborts a Create that is in flight, whose response then tells the outcome. Nodes before 0.5 return UNIMPLEMENTED.
+	// CancelCreate aborts a Create that is in flight, whose response then tells the outcome.
 	CancelCreate(context.Context, *v1.CancelCreateRequest) (*v1.CancelCreateResponse, error)
 	Get(context.Context, *v1.GetRequest) (*v1.GetResponse, error)
 	// Kill stops a sandbox and frees its resources. It returns NOT_FOUND if the sandbox has already stopped.
 	Kill(context.Context, *v1.KillRequest) (*v1.KillResponse, error)
 	SetTimeout(context.Context, *v1.SetTimeoutRequest) (*v1.SetTimeoutResponse, error)
-	// SetMetadata replaces the metadata of a running sandbox. Nodes of earlier versions return UNIMPLEMENTED.
+	// SetMetadata replaces the metadata of a running sandbox.
 	SetMetadata(context.Context, *v1.SetMetadataRequest) (*v1.SetMetadataResponse, error)
 	// SetEgress replaces the outbound rules of a running sandbox, and returns once they are enforced. It returns FAILED_PRECONDITION for a
-	// paused sandbox. Nodes of earlier versions return UNIMPLEMENTED.
+	// paused sandbox.
 	SetEgress(context.Context, *v1.SetEgressRequest) (*v1.SetEgressResponse, error)
-	// EgressLog returns the decisions on a sandbox's outbound traffic, oldest first. Nodes of earlier versions return UNIMPLEMENTED.
+	// EgressLog returns the decisions on a sandbox's outbound traffic, oldest first.
 	EgressLog(context.Context, *v1.EgressLogRequest) (*v1.EgressLogResponse, error)
 	// SetEgressCredentials gives a sandbox's egress filter the values to inject. The node keeps them in memory only, and ignores them unless
-	// the sandbox has a network and rules of that revision. Nodes of earlier versions return UNIMPLEMENTED.
+	// the sandbox has a network and rules of that revision.
 	SetEgressCredentials(context.Context, *v1.SetEgressCredentialsRequest) (*v1.SetEgressCredentialsResponse, error)
 	Metrics(context.Context, *v1.MetricsRequest) (*v1.MetricsResponse, error)
 	Logs(context.Context, *v1.LogsRequest) (*v1.LogsResponse, error)
@@ -1183,12 +1183,11 @@ type AgentServiceHandler interface {
 	// Push starts writing a template's image to a registry or an archive. GetBuild and CancelBuild treat it like a build.
 	Push(context.Context, *v1.PushRequest) (*v1.PushResponse, error)
 	RemoveTemplate(context.Context, *v1.RemoveTemplateRequest) (*v1.RemoveTemplateResponse, error)
-	// ListTemplateImages returns the references that RemoveTemplate drops. Nodes before 0.3 return UNIMPLEMENTED.
+	// ListTemplateImages returns the references that RemoveTemplate drops.
 	ListTemplateImages(context.Context, *v1.ListTemplateImagesRequest) (*v1.ListTemplateImagesResponse, error)
-	// ListUnusedImages returns the images that the node would evict. Nodes before 0.3 return UNIMPLEMENTED.
+	// ListUnusedImages returns the images that the node would evict.
 	ListUnusedImages(context.Context, *v1.ListUnusedImagesRequest) (*v1.ListUnusedImagesResponse, error)
-	// EvictImage deletes an unused image if the node is low on disk space and enough peers, or the bucket, have it. Nodes before 0.3
-	// return UNIMPLEMENTED, also for the next three calls.
+	// EvictImage deletes an unused image if the node is low on disk space and enough peers, or the bucket, have it.
 	EvictImage(context.Context, *v1.EvictImageRequest) (*v1.EvictImageResponse, error)
 	// StoreImageCopy uploads an image to the bucket, as the copy HEX/KEY-ID/BUILD. It succeeds if that copy is already complete.
 	StoreImageCopy(context.Context, *v1.StoreImageCopyRequest) (*v1.StoreImageCopyResponse, error)
@@ -1201,7 +1200,7 @@ type AgentServiceHandler interface {
 	DescribeImage(context.Context, *v1.DescribeImageRequest) (*v1.DescribeImageResponse, error)
 	// ResolveImage returns the digest of the manifest that a registry has under an image name.
 	ResolveImage(context.Context, *v1.ResolveImageRequest) (*v1.ResolveImageResponse, error)
-	// EstimatePull reports what a pull of some layers would cost. Nodes before 0.5 do not implement it.
+	// EstimatePull reports what a pull of some layers would cost.
 	EstimatePull(context.Context, *v1.EstimatePullRequest) (*v1.EstimatePullResponse, error)
 	// Pause checkpoints a running sandbox and frees its CPU and memory. It returns FAILED_PRECONDITION for a paused sandbox.
 	Pause(context.Context, *v1.PauseRequest) (*v1.PauseResponse, error)
@@ -1251,13 +1250,13 @@ type AgentServiceHandler interface {
 	ResizeVolume(context.Context, *v1.ResizeVolumeRequest) (*v1.ResizeVolumeResponse, error)
 	// ReleaseVolume detaches a volume so that another node can take it over. The server ensures that it is not mounted on this node.
 	ReleaseVolume(context.Context, *v1.ReleaseVolumeRequest) (*v1.ReleaseVolumeResponse, error)
-	// ListVolumes returns the volumes that the node stores or has attached. Nodes before 0.3 return UNIMPLEMENTED.
+	// ListVolumes returns the volumes that the node stores or has attached.
 	ListVolumes(context.Context, *v1.ListVolumesRequest) (*v1.ListVolumesResponse, error)
-	// MeasureVolume adds up the disk space of a volume's files. Nodes before 0.3 return UNIMPLEMENTED.
+	// MeasureVolume adds up the disk space of a volume's files.
 	MeasureVolume(context.Context, *v1.MeasureVolumeRequest) (*v1.MeasureVolumeResponse, error)
-	// MountVolume mounts a volume of this node in a running sandbox. It is idempotent. Nodes before 0.4 return UNIMPLEMENTED.
+	// MountVolume mounts a volume of this node in a running sandbox. It is idempotent.
 	MountVolume(context.Context, *v1.MountVolumeRequest) (*v1.MountVolumeResponse, error)
-	// UnmountVolume removes a mount from a running sandbox. It is idempotent. Nodes before 0.5 return UNIMPLEMENTED.
+	// UnmountVolume removes a mount from a running sandbox. It is idempotent.
 	UnmountVolume(context.Context, *v1.UnmountVolumeRequest) (*v1.UnmountVolumeResponse, error)
 	// ProbeStorage tests whether the node can use a storage backend, and measures its speed.
 	ProbeStorage(context.Context, *v1.ProbeStorageRequest) (*v1.ProbeStorageResponse, error)

@@ -6,12 +6,13 @@
 package proxyv1connect
 
 import (
-	connect "connectrpc.com/connect"
 	context "context"
 	errors "errors"
-	v1 "github.com/cloister-dev/cloister/internal/rpc/gen/proxy/v1"
 	http "net/http"
 	strings "strings"
+
+	connect "connectrpc.com/connect"
+	v1 "github.com/cloister-dev/cloister/internal/rpc/gen/proxy/v1"
 )
 
 // This is a compile-time assertion to ensure that this generated file and the connect package are
@@ -59,7 +60,7 @@ type RouteServiceClient interface {
 	// Watch streams the routing table and then its changes, until the caller disconnects. It starts with a snapshot, or with a delta if
 	// the server still has every change since the caller's version.
 	Watch(context.Context, *v1.WatchRequest) (*connect.ServerStreamForClient[v1.WatchResponse], error)
-	// Position returns the version of the routing table that has all changes so far. Servers before 0.6 lack it.
+	// Position returns the version of the routing table that has all changes so far.
 	Position(context.Context, *v1.PositionRequest) (*v1.PositionResponse, error)
 	// Lookup finds one sandbox that the caller's table lacks. NOT_FOUND is final: no such sandbox.
 	Lookup(context.Context, *v1.LookupRequest) (*v1.LookupResponse, error)
@@ -223,7 +224,7 @@ type RouteServiceHandler interface {
 	// Watch streams the routing table and then its changes, until the caller disconnects. It starts with a snapshot, or with a delta if
 	// the server still has every change since the caller's version.
 	Watch(context.Context, *v1.WatchRequest, *connect.ServerStream[v1.WatchResponse]) error
-	// Position returns the version of the routing table that has all changes so far. Servers before 0.6 lack it.
+	// Position returns the version of the routing table that has all changes so far.
 	Position(context.Context, *v1.PositionRequest) (*v1.PositionResponse, error)
 	// Lookup finds one sandbox that the caller's table lacks. NOT_FOUND is final: no such sandbox.
 	Lookup(context.Context, *v1.LookupRequest) (*v1.LookupResponse, error)
