@@ -76,7 +76,7 @@ func (c *realCluster) addNode(room int, change func(*testHost)) *node {
 	}
 	n.run()
 	synctest.Wait()
-	c.Server.Cluster.Nodes.SetImage(n.NodeID(), digestOf("one"), true)
+	c.Server.Cluster.Images.Set(n.NodeID(), digestOf("one"), true)
 	c.nodes = append(c.nodes, n)
 	return n
 }

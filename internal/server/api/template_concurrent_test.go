@@ -10,6 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/cloister-dev/cloister/internal/server/cluster"
 	"github.com/cloister-dev/cloister/internal/server/servertest"
 )
 
@@ -167,6 +168,6 @@ func TestExistsMeansThatItCanStart(t *testing.T) {
 	for name, want := range map[string]int{"app:one": 200, "APP:One": 200, "app:two": 404, "app:three": 404, "app:default": 404, "app": 404} {
 		c.expect(t, want, "GET", "/templates/aliases/"+name, "")
 	}
-	cluster.Cluster.Nodes.SetImage("aaaaaa", "sha256:"+one.BuildID, false)
+	cluster.Cluster.Images.Set("aaaaaa", "sha256:"+one.BuildID, false)
 	c.expect(t, http.StatusNotFound, "GET", "/templates/aliases/app:one", "")
 }

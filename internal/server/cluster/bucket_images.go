@@ -18,35 +18,28 @@ type BucketImages struct {
 // Stale reports whether the bucket may have images that the listing lacks.
 func (b BucketImages) Stale() bool { return b.changes != b.listed }
 
-// BucketImages returns the last listing.
-func (f *NodeTable) BucketImages() BucketImages {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	return f.bucket
+// Listing returns the last listing.
+func (t *ImageTable) Listing() BucketImages {
+	t.nodes.mu.Lock()
+	defer t.nodes.mu.Unlock()
+	return t.bucket
 }
 
-// SetBucketImages records a listing. before is the result of BucketImages from before the listing started.
-func (f *NodeTable) SetBucketImages(before BucketImages, complete map[string]bool, now time.Time) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	f.bucket.Complete, f.bucket.ListedAt, f.bucket.listed = complete, now, before.changes
+// SetListing records a listing. before is the result of Listing from before the listing started.
+func (t *ImageTable) SetListing(before BucketImages, complete map[string]bool, now time.Time) {
+	t.nodes.mu.Lock()
+	defer t.nodes.mu.Unlock()
+	t.bucket.Complete, t.bucket.ListedAt, t.bucket.listed = complete, now, before.changes
 }
 
-// InvalidateBucketImages marks the listing as stale.
-func (f *NodeTable) InvalidateBucketImages() {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	f.bucket.changes++
-}
-
-// Fetchable reports whether a ready node has an image or checkpoint, or the bucket may have the image.
-func (f *NodeTable) Fetchable(what string) bool {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	return f.fetchable(what)
+// InvalidateListing marks the listing as stale.
+func (t *ImageTable) InvalidateListing() {
+	t.nodes.mu.Lock()
+	defer t.nodes.mu.Unlock()
+	t.bucket.changes++
 }
 
 // mayBeInBucket requires mu.
-func (f *NodeTable) mayBeInBucket(what string) bool {
-	return f.bucket.Complete[what] || f.limits.Bucket && f.bucket.Stale() && strings.HasPrefix(what, "sha256:")
+func (t *ImageTable) mayBeInBucket(what string) bool {
+	return t.bucket.Complete[what] || t.nodes.limits.Bucket && t.bucket.Stale() && strings.HasPrefix(what, "sha256:")
 }

@@ -64,6 +64,8 @@ type Cluster struct {
 
 	Index *Index
 	Nodes *NodeTable
+	// Images has the locations of images and checkpoints.
+	Images *ImageTable
 	// VMs has the VMs, which are routed like sandboxes.
 	VMs *VMTable
 	// Records caches the store's per-sandbox records.
@@ -121,7 +123,7 @@ func New(ctx context.Context, cfg Config) (*Cluster, error) {
 		agents:  cfg.Agents, lookups: rate.NewLimiter(lookupsPerSecond, lookupsPerSecond), copySecret: cfg.CopySecret, grantSecret: cfg.GrantSecret,
 	}
 	c.Index.routes, c.Nodes.routes = c.Routes, c.Routes
-	c.Quotas, c.VMs = c.Index.quotas, newVMTable(c.Routes)
+	c.Quotas, c.Images, c.VMs = c.Index.quotas, c.Nodes.images, newVMTable(c.Routes)
 	c.Queue = waitqueue.New()
 	c.Nodes.roomChanged, c.Quotas.Freed = c.Queue.Notify, c.Queue.Notify
 	for _, n := range cfg.Nodes {

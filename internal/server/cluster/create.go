@@ -24,23 +24,23 @@ func (c *Cluster) Create(ctx context.Context, room *Reservation, msg *agentv1.Cr
 	if msg.GetCheckpointId() != "" {
 		what = msg.GetCheckpointId()
 	}
-	lacks := c.Nodes.Lacks(node, what)
+	lacks := c.Images.Lacks(node, what)
 	if lacks {
 		msg = proto.CloneOf(msg)
-		msg.Peers, msg.Bucket = c.Nodes.Peers(node, what), c.Limits.Bucket
+		msg.Peers, msg.Bucket = c.Images.Peers(node, what), c.Limits.Bucket
 		msg.Keys, msg.Sealed = c.CopyKeys(msg.GetImageDigest()), true // the bucket has no genuine checkpoint of a template
 	}
 	box, err := c.CreateAt(ctx, room, msg)
 	switch {
 	case err == nil && msg.Peers != nil:
-		c.Nodes.SetImage(node, msg.GetImageDigest(), true)
-		c.Nodes.SetImage(node, msg.GetCheckpointId(), true)
-	case errors.Is(err, errdefs.ErrNotFound) && !lacks && c.Nodes.Lacks(node, what): // an eviction overtook the request
+		c.Images.Set(node, msg.GetImageDigest(), true)
+		c.Images.Set(node, msg.GetCheckpointId(), true)
+	case errors.Is(err, errdefs.ErrNotFound) && !lacks && c.Images.Lacks(node, what): // an eviction overtook the request
 		return c.Create(ctx, c.Nodes.Reserve(node, wire.ResourcesFromWire(msg.GetResources()), true), msg)
 	case errors.Is(err, errdefs.ErrNotFound) && msg.GetBucket() && len(msg.GetPeers()) == 0: // an offline node may have it
 		err = MarkedAs(errdefs.Unavailablef("no ready node has the template: %v", err), ErrTemplateMissing)
 	case errors.Is(err, errdefs.ErrNotFound):
-		c.Nodes.SetImage(node, what, false)
+		c.Images.Set(node, what, false)
 		err = MarkedAs(err, ErrTemplateMissing)
 	}
 	return box, err

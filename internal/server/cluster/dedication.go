@@ -56,60 +56,60 @@ func (f *NodeTable) anyReach(is func(types.Dedication) bool) bool {
 
 // SetAudiences sets the function that returns, for each build with an image or checkpoint, the projects that can run it. It is called
 // under the table's mutex.
-func (f *NodeTable) SetAudiences(of func(what string) []types.Dedication) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	f.audiences = of
+func (t *ImageTable) SetAudiences(of func(what string) []types.Dedication) {
+	t.nodes.mu.Lock()
+	defer t.nodes.mu.Unlock()
+	t.audiences = of
 }
 
 // supplies reports whether every project that can run an image or checkpoint may rely on a node's copy. It requires mu.
-func (f *NodeTable) supplies(m *nodeEntry, what string) bool {
+func (t *ImageTable) supplies(m *nodeEntry, what string) bool {
 	reach := m.record.Reach()
-	return len(reach) == 0 || !slices.ContainsFunc(f.audiences(what), func(d types.Dedication) bool { return !reach.Covers(d) })
+	return len(reach) == 0 || !slices.ContainsFunc(t.audiences(what), func(d types.Dedication) bool { return !reach.Covers(d) })
 }
 
 // Supplies reports whether a node's copy of an image or checkpoint can be the source for another node. If to is empty, it reports that
 // for all nodes.
-func (f *NodeTable) Supplies(from, to types.NodeID, what string) bool {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	m := f.members[from]
-	return m != nil && f.suppliesTo(m, to, what)
+func (t *ImageTable) Supplies(from, to types.NodeID, what string) bool {
+	t.nodes.mu.Lock()
+	defer t.nodes.mu.Unlock()
+	m := t.nodes.members[from]
+	return m != nil && t.suppliesTo(m, to, what)
 }
 
 // suppliesTo requires mu.
-func (f *NodeTable) suppliesTo(m *nodeEntry, to types.NodeID, what string) bool {
-	receiver := f.members[to]
-	return receiver != nil && m.record.Reach().Covers(receiver.record.Projects) || f.supplies(m, what)
+func (t *ImageTable) suppliesTo(m *nodeEntry, to types.NodeID, what string) bool {
+	receiver := t.nodes.members[to]
+	return receiver != nil && m.record.Reach().Covers(receiver.record.Projects) || t.supplies(m, what)
 }
 
 // Suppliers returns the Holders on whose copy all projects may rely.
-func (f *NodeTable) Suppliers(what string) []types.NodeID {
-	return slices.DeleteFunc(f.Holders(what), func(id types.NodeID) bool { return !f.Supplies(id, "", what) })
+func (t *ImageTable) Suppliers(what string) []types.NodeID {
+	return slices.DeleteFunc(t.Holders(what), func(id types.NodeID) bool { return !t.Supplies(id, "", what) })
 }
 
 // HasSource is Fetchable without the copies on the dedicated nodes of other projects.
-func (f *NodeTable) HasSource(p types.Project, what string) bool {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	for id := range f.holders[what] {
-		if m := f.members[id]; m.state == types.NodeReady && m.record.Reach().Serves(p) {
+func (t *ImageTable) HasSource(p types.Project, what string) bool {
+	t.nodes.mu.Lock()
+	defer t.nodes.mu.Unlock()
+	for id := range t.holders[what] {
+		if m := t.nodes.members[id]; m.state == types.NodeReady && m.record.Reach().Serves(p) {
 			return true
 		}
 	}
-	return f.mayBeInBucket(what)
+	return t.mayBeInBucket(what)
 }
 
 // sourcesFor returns the ready nodes on whose copy a node may rely. It requires mu.
-func (f *NodeTable) sourcesFor(to types.NodeID, what string) []*nodeEntry {
-	return slices.DeleteFunc(f.otherHolders(to, what), func(m *nodeEntry) bool { return !f.suppliesTo(m, to, what) })
+func (t *ImageTable) sourcesFor(to types.NodeID, what string) []*nodeEntry {
+	return slices.DeleteFunc(t.otherHolders(to, what), func(m *nodeEntry) bool { return !t.suppliesTo(m, to, what) })
 }
 
 // ownersOf returns the ready dedicated nodes with an image that both their own project and another have built. They are the last resort, so
 // that the other project's build does not strand theirs. The receiver verifies the digest. It requires mu.
-func (f *NodeTable) ownersOf(to types.NodeID, what string) []*nodeEntry {
-	return slices.DeleteFunc(f.otherHolders(to, what), func(m *nodeEntry) bool {
-		return !slices.ContainsFunc(f.audiences(what), m.record.Reach().Covers)
+func (t *ImageTable) ownersOf(to types.NodeID, what string) []*nodeEntry {
+	return slices.DeleteFunc(t.otherHolders(to, what), func(m *nodeEntry) bool {
+		return !slices.ContainsFunc(t.audiences(what), m.record.Reach().Covers)
 	})
 }
 

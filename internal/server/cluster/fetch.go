@@ -12,7 +12,7 @@ import (
 // Fetch makes a node fetch an image or checkpoint from its peers, unless it already has it.
 func (c *Cluster) Fetch(ctx context.Context, node types.NodeID, req *agentv1.FetchRequest) error {
 	what := req.GetImageDigest() + req.GetCheckpointId()
-	if what == "" || req.GetWarm() == nil && !c.Nodes.Lacks(node, what) {
+	if what == "" || req.GetWarm() == nil && !c.Images.Lacks(node, what) {
 		return nil
 	}
 	agent, err := c.Agent(node)
@@ -20,7 +20,7 @@ func (c *Cluster) Fetch(ctx context.Context, node types.NodeID, req *agentv1.Fet
 		return err
 	}
 	if req.Peers == nil {
-		req.Peers = c.Nodes.Peers(node, what)
+		req.Peers = c.Images.Peers(node, what)
 	}
 	req.Bucket, req.Sealed, req.Keys = c.Limits.Bucket, true, c.CopyKeys(req.GetImageDigest())
 	if req.GetReplica() { // the bucket has no other genuine checkpoints
@@ -30,7 +30,7 @@ func (c *Cluster) Fetch(ctx context.Context, node types.NodeID, req *agentv1.Fet
 		return fmt.Errorf("node %s: fetch %s: %w", node, what, wire.FromNode(node, err))
 	}
 	if !req.GetReplica() {
-		c.Nodes.SetImage(node, what, true)
+		c.Images.Set(node, what, true)
 	}
 	return nil
 }

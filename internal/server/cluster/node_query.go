@@ -2,7 +2,6 @@ package cluster
 
 import (
 	"cmp"
-	"maps"
 	"slices"
 	"time"
 
@@ -51,53 +50,6 @@ func (f *NodeTable) IsReporting(id types.NodeID) bool {
 	return m != nil && m.reported && m.state == types.NodeReady
 }
 
-// maxPeers limits the peers that a node is given to fetch from.
-const maxPeers = 4
-
-// updateHolders updates the having index after a node's images changed. It requires mu.
-func (f *NodeTable) updateHolders(id types.NodeID, before, after map[string]struct{}) {
-	for what := range before {
-		if _, ok := after[what]; ok {
-			continue
-		}
-		if delete(f.holders[what], id); len(f.holders[what]) == 0 {
-			delete(f.holders, what)
-		}
-	}
-	for what := range after {
-		nodes := f.holders[what]
-		if nodes == nil {
-			nodes = make(map[types.NodeID]struct{})
-			f.holders[what] = nodes
-		}
-		nodes[id] = struct{}{}
-	}
-}
-
-// fetchable is Fetchable for callers that hold mu.
-func (f *NodeTable) fetchable(what string) bool {
-	for id := range f.holders[what] {
-		if f.members[id].state == types.NodeReady {
-			return true
-		}
-	}
-	return f.mayBeInBucket(what)
-}
-
-// Holders returns the ready nodes, including cordoned ones, that have an image or checkpoint, sorted by ID.
-func (f *NodeTable) Holders(what string) []types.NodeID {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	var out []types.NodeID
-	for id := range f.holders[what] {
-		if f.members[id].state == types.NodeReady {
-			out = append(out, id)
-		}
-	}
-	slices.Sort(out)
-	return out
-}
-
 // HasUnregistered reports whether the server started recently and some node has not registered yet.
 func (f *NodeTable) HasUnregistered(now time.Time) bool {
 	f.mu.Lock()
@@ -121,71 +73,6 @@ func (f *NodeTable) Unreported() []types.NodeID {
 		}
 	}
 	slices.Sort(out)
-	return out
-}
-
-// Lacks reports whether a node would have to fetch an image or checkpoint.
-func (f *NodeTable) Lacks(id types.NodeID, what string) bool {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	if what == "" {
-		return false
-	}
-	_, has := f.holders[what][id]
-	return !has
-}
-
-// Peers returns the nodes that a node can fetch an image or checkpoint from. Dialable and less loaded nodes come first.
-func (f *NodeTable) Peers(to types.NodeID, what string) []*agentv1.Peer {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	sources := f.sourcesFor(to, what)
-	if len(sources) == 0 {
-		sources = f.ownersOf(to, what)
-	}
-	return asPeers(sources, maxPeers)
-}
-
-// BeginEviction returns the request to evict an image that a node has reported as unused. It returns nil unless the given number of other
-// nodes have the image and are neither cordoned nor unreachable. With a request, the node no longer counts as a holder, so that no drain,
-// create or other eviction relies on its copy.
-func (f *NodeTable) BeginEviction(id types.NodeID, digest string, copies int) *agentv1.EvictImageRequest {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	others := slices.DeleteFunc(f.sourcesFor(id, digest), func(m *nodeEntry) bool { return m.settings.Cordoned })
-	stays := len(others) < copies
-	f.setImage(id, digest, stays)
-	m := f.members[id]
-	if stays || m == nil {
-		return nil
-	}
-	return &agentv1.EvictImageRequest{
-		ImageDigest: digest, Peers: asPeers(others, copies+maxPeers), Epoch: m.epoch,
-		Copies: int32(copies), //nolint:gosec // at most the number of nodes
-	}
-}
-
-// otherHolders returns the ready nodes except one that have an image or checkpoint. It requires mu.
-func (f *NodeTable) otherHolders(except types.NodeID, what string) []*nodeEntry {
-	all := make([]*nodeEntry, 0, len(f.holders[what]))
-	for id := range f.holders[what] {
-		if m := f.members[id]; id != except && m.state == types.NodeReady {
-			all = append(all, m)
-		}
-	}
-	return all
-}
-
-// asPeers returns the best nodes to connect to, up to a limit. It requires the table's mu.
-func asPeers(all []*nodeEntry, limit int) []*agentv1.Peer {
-	unreachable := func(m *nodeEntry) int { return btoi(m.record.Address == "") }
-	slices.SortFunc(all, func(a, b *nodeEntry) int {
-		return cmp.Or(cmp.Compare(unreachable(a), unreachable(b)), cmp.Compare(a.load.UsedCPU, b.load.UsedCPU), cmp.Compare(a.record.ID, b.record.ID))
-	})
-	out := make([]*agentv1.Peer, 0, maxPeers)
-	for _, m := range all[:min(limit, len(all))] {
-		out = append(out, &agentv1.Peer{NodeId: string(m.record.ID), Address: m.record.Address})
-	}
 	return out
 }
 
@@ -301,7 +188,7 @@ func (f *NodeTable) Remove(id types.NodeID) {
 		return
 	}
 	f.routes.dropNode(id)
-	f.updateHolders(id, f.views[i].Images, nil)
+	f.images.updateHolders(id, f.views[i].Images, nil)
 	last := len(f.views) - 1
 	f.views[i] = f.views[last]
 	f.at[f.views[i].ID] = i
@@ -331,16 +218,6 @@ func (f *NodeTable) MarkDisconnected(id types.NodeID, now time.Time) {
 		f.setState(m, types.NodeSuspect, now)
 		f.refresh(id, nil)
 	}
-}
-
-// Images returns the images and checkpoints that a node has.
-func (f *NodeTable) Images(id types.NodeID) map[string]struct{} {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	if i, ok := f.at[id]; ok {
-		return maps.Clone(f.views[i].Images)
-	}
-	return nil
 }
 
 // HasReported reports whether a node has sent a full report since it registered.

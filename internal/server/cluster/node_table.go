@@ -2,7 +2,6 @@ package cluster
 
 import (
 	"cmp"
-	"maps"
 	"math/rand/v2"
 	"slices"
 	"sync"
@@ -143,6 +142,7 @@ func loadFromWire(w *agentv1.Load, capacity types.Resources) Load {
 type NodeTable struct {
 	limits Limits
 	routes *RouteLog // notified of changes to node routes
+	images *ImageTable
 	// roomChanged is called under mu when capacity may have become free.
 	roomChanged func()
 	// shared means that the cluster has several projects. It changes under mu.
@@ -154,15 +154,11 @@ type NodeTable struct {
 	configured scheduler.Policy
 	stored     bool
 	random     scheduler.Source
-	audiences  func(what string) []types.Dedication
 	members    map[types.NodeID]*nodeEntry
 	// views is the scheduler's input. at maps each node to its index in views.
 	views []scheduler.Node
 	at    map[types.NodeID]int
-	// holders maps an image or checkpoint to the nodes that have it, in any state.
-	holders map[string]map[types.NodeID]struct{}
-	bucket  BucketImages
-	epoch   int64
+	epoch int64
 	// lastReservation is the last ID. It starts at random, because nodes also get IDs from other servers.
 	lastReservation uint64
 	// next is the round_robin position. sticky has the last node of each sticky key.
@@ -175,12 +171,13 @@ type NodeTable struct {
 }
 
 func newNodeTable(policy scheduler.Policy, random scheduler.Source, limits Limits) *NodeTable {
-	return &NodeTable{
+	f := &NodeTable{
 		policy: policy, configured: policy, random: random, limits: limits,
 		members: make(map[types.NodeID]*nodeEntry), at: make(map[types.NodeID]int), sticky: newStickyCache(),
-		holders: make(map[string]map[types.NodeID]struct{}), Clocks: newClocks(), audiences: func(string) []types.Dedication { return nil },
-		roomChanged: func() {}, lastReservation: rand.Uint64() >> 1, //nolint:gosec // not a secret
+		Clocks: newClocks(), roomChanged: func() {}, lastReservation: rand.Uint64() >> 1, //nolint:gosec // not a secret
 	}
+	f.images = &ImageTable{nodes: f, holders: make(map[string]map[types.NodeID]struct{}), audiences: func(string) []types.Dedication { return nil }}
+	return f
 }
 
 // restore adds a node from the store. The node is down until it registers.
@@ -198,7 +195,7 @@ func (f *NodeTable) Register(n types.Node, images []string, now time.Time) (type
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.epoch = max(f.epoch+1, now.UnixNano())
-	f.bucket.changes++ // the node may have evicted images for another leader
+	f.images.bucket.changes++ // the node may have evicted images for another leader
 	n.RegisteredAt, n.State = now.UTC(), types.NodeReady
 	m := &nodeEntry{
 		record: n, compat: n.Compatibility(), state: types.NodeReady, announced: types.NodeReady, stateAt: now, epoch: f.epoch, lastSeen: time.Now(), load: Load{Capacity: n.Capacity},
@@ -240,7 +237,7 @@ func (f *NodeTable) refresh(id types.NodeID, images map[string]struct{}) {
 	if images == nil {
 		images = f.views[i].Images
 	} else {
-		f.updateHolders(id, f.views[i].Images, images)
+		f.images.updateHolders(id, f.views[i].Images, images)
 	}
 	engines, missing := f.usableEngines(&m.record)
 	allocated, sandboxes := m.expected()
@@ -330,32 +327,6 @@ func (f *NodeTable) Place(r scheduler.Request, now time.Time) scheduler.Decision
 	d := scheduler.Place(scheduler.Snapshot{Nodes: f.views, Policy: f.policy}, r)
 	f.next = d.Next
 	return d
-}
-
-// SetImage records whether a node has an image.
-func (f *NodeTable) SetImage(id types.NodeID, digest string, there bool) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	f.setImage(id, digest, there)
-}
-
-// setImage is SetImage for callers that hold mu.
-func (f *NodeTable) setImage(id types.NodeID, digest string, there bool) {
-	i, ok := f.at[id]
-	if _, has := f.holders[digest][id]; !ok || digest == "" || has == there {
-		return
-	}
-	images := maps.Clone(f.views[i].Images) // decisions may still refer to the old one
-	if images == nil {
-		images = make(map[string]struct{})
-	}
-	if there {
-		images[digest] = struct{}{}
-	} else {
-		delete(images, digest)
-	}
-	f.updateHolders(id, f.views[i].Images, images)
-	f.views[i].Images = images
 }
 
 // List returns all nodes, sorted by name and then ID.

@@ -60,8 +60,8 @@ func (f *NodeTable) missedBy(ask scheduler.Request, since time.Time) (ids []type
 		}
 		view := f.views[f.at[id]]
 		view.State = types.NodeReady
-		_, has := f.holders[ask.Image][id]
-		alone := has && !slices.ContainsFunc(f.otherHolders(id, ask.Image), func(o *nodeEntry) bool { return !o.stopped })
+		_, has := f.images.holders[ask.Image][id]
+		alone := has && !slices.ContainsFunc(f.images.otherHolders(id, ask.Image), func(o *nodeEntry) bool { return !o.stopped })
 		if alone || scheduler.Accepts(&view, f.policy, &ask) {
 			ids = append(ids, id)
 		}

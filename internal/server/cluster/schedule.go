@@ -32,9 +32,9 @@ const maxHolders = 8
 // prepare completes a scheduling request from the table's state. It requires mu.
 func (f *NodeTable) prepare(r *scheduler.Request, now time.Time) {
 	r.Random, r.Now, r.Start = f.random, now, f.next
-	r.Fetch = r.Image != "" && f.fetchable(r.Image)
+	r.Fetch = r.Image != "" && f.images.fetchable(r.Image)
 	r.Holders = nil
-	if holders := f.holders[r.Image]; 2*len(holders) < len(f.views) { // otherwise nearly every sample has one
+	if holders := f.images.holders[r.Image]; 2*len(holders) < len(f.views) { // otherwise nearly every sample has one
 		for id := range holders {
 			if r.Holders = append(r.Holders, f.at[id]); len(r.Holders) == maxHolders {
 				break

@@ -160,7 +160,7 @@ func (c *Cache) usable(t *types.Template, k key) (types.Build, bool) {
 	if k.mode != types.ImageModeDocker && t.Tags[string(types.ImageModeDocker)].BuildID == b.ID {
 		return types.Build{}, false
 	}
-	return b, ok && !c.cluster.Nodes.NoneHas(func() bool { return c.cluster.Nodes.Fetchable(b.ImageDigest) })
+	return b, ok && !c.cluster.Nodes.NoneHas(func() bool { return c.cluster.Images.Fetchable(b.ImageDigest) })
 }
 
 // markUsed records a create, and reports whether the image's tag is due for a lookup.

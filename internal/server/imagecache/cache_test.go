@@ -160,7 +160,7 @@ func TestTagIsFollowedInTheBackground(t *testing.T) {
 func TestLostImageIsPulledAgain(t *testing.T) {
 	inLab(t, nil, func(l lab) {
 		l.pull(python, "a")
-		l.Cluster.Cluster.Nodes.SetImage(l.Node.ID, digest("a"), false)
+		l.Cluster.Cluster.Images.Set(l.Node.ID, digest("a"), false)
 		l.pull(python, "a")
 		l.wantImage("a", 2)
 	})

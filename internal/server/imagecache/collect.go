@@ -95,7 +95,7 @@ func (c *Cache) collect(ctx context.Context, now time.Time) error {
 // expendable reports whether a template has no image, or has it on a node that lacks disk space and would not evict it.
 func (c *Cache) expendable(t *types.Template) bool {
 	b, ok := t.Tagged(types.DefaultTag)
-	return !ok || !templates.CanPull(&b) && slices.ContainsFunc(c.cluster.Nodes.Holders(b.ImageDigest), func(n types.NodeID) bool { return c.cluster.Nodes.DiskPressure(n) != "" })
+	return !ok || !templates.CanPull(&b) && slices.ContainsFunc(c.cluster.Images.Holders(b.ImageDigest), func(n types.NodeID) bool { return c.cluster.Nodes.DiskPressure(n) != "" })
 }
 
 // evictFor deletes the least recently used of a project's other idle images, and reports whether it did.

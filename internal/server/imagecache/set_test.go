@@ -143,7 +143,7 @@ func TestEvictedTemplateIsPulledAgain(t *testing.T) {
 		origin := &agentv1.GetBuildResponse{Origin: "docker://app@" + digest("0"), OriginTools: true}
 		b := l.build("app", servertest.RecipeFrom("app"))
 		l.finishWith("a", "", origin)
-		l.Cluster.Cluster.Nodes.SetImage(l.Node.ID, digest("a"), false)
+		l.Cluster.Cluster.Images.Set(l.Node.ID, digest("a"), false)
 		_, err := l.Templates.GetUsable(l.t.Context(), "app")
 		l.want(err, nil)
 

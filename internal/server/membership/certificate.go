@@ -278,7 +278,7 @@ func (ms *Manager) Templates(ctx context.Context, req *clusterv1.TemplatesReques
 	if m.Role != types.RoleNode {
 		return nil, errdefs.Deniedf("only nodes can list templates: %s is not a node", m)
 	}
-	has := ms.cluster.Nodes.Images(types.NodeID(m.ID))
+	has := ms.cluster.Images.OnNode(types.NodeID(m.ID))
 	all, err := ms.templates.Select(ctx, templates.UsingAny(has)...)
 	if err != nil {
 		return nil, fmt.Errorf("list templates for %s: %w", m, err)

@@ -100,7 +100,7 @@ func (mg *Migrator) MakeRoom(ctx context.Context, node types.NodeID, bytes int64
 			return false, nil
 		}
 		p := copyPlan{copyView: &copyView{limits: mg.cluster.Limits}}
-		if p.templates, err = mg.templates.Select(ctx, templates.UsingAny(mg.cluster.Nodes.Images(node))...); err != nil {
+		if p.templates, err = mg.templates.Select(ctx, templates.UsingAny(mg.cluster.Images.OnNode(node))...); err != nil {
 			return false, err
 		}
 		j := p.evictJob()
@@ -178,11 +178,11 @@ func (e *eviction) begin(ctx context.Context, digest string) *agentv1.EvictImage
 	if copies < 0 {
 		return nil
 	}
-	req := e.cluster.Nodes.BeginEviction(e.job.Node, digest, max(1, copies))
+	req := e.cluster.Images.BeginEviction(e.job.Node, digest, max(1, copies))
 	if req != nil || copies > 0 || !e.tight || !e.templates.MayEvictLast(ctx, digest, storable) {
 		return req
 	}
-	if req = e.cluster.Nodes.BeginEviction(e.job.Node, digest, 0); req != nil {
+	if req = e.cluster.Images.BeginEviction(e.job.Node, digest, 0); req != nil {
 		req.Pullable = true
 	}
 	return req
@@ -201,7 +201,7 @@ func (e *eviction) evictImage(ctx context.Context, node types.NodeID, req *agent
 	if err != nil { // the image may be gone, so the node counts as a holder only once it lists the image again
 		return false, fmt.Errorf("node %s: evict %s: %w", node, req.GetImageDigest(), wire.FromNode(node, err))
 	}
-	e.cluster.Nodes.SetImage(node, req.GetImageDigest(), !resp.GetEvicted())
+	e.cluster.Images.Set(node, req.GetImageDigest(), !resp.GetEvicted())
 	e.tight, e.evicted = resp.GetTight(), e.evicted || resp.GetEvicted()
 	return e.tight || e.need == 0 && resp.GetLowDisk(), nil
 }
@@ -212,12 +212,12 @@ func (e *eviction) evictToBucket(ctx context.Context, node types.NodeID, digest 
 	if err != nil {
 		return false, err
 	}
-	if !e.cluster.Nodes.Supplies(node, "", digest) { // other projects must not depend on its upload
+	if !e.cluster.Images.Supplies(node, "", digest) { // other projects must not depend on its upload
 		return true, nil
 	}
 	key, name := e.cluster.CopyKeys(digest)[digest], e.cluster.ImageCopy(digest, build.id)
 	_, err = agent.StoreImageCopy(ctx, &agentv1.StoreImageCopyRequest{ImageDigest: digest, BuildId: build.id, Key: key, Name: name})
-	e.cluster.Nodes.InvalidateBucketImages()
+	e.cluster.Images.InvalidateListing()
 	if err != nil {
 		return false, wire.FromNode(node, err)
 	}
@@ -228,7 +228,7 @@ func (e *eviction) evictToBucket(ctx context.Context, node types.NodeID, digest 
 	if _, exists := t.Build(build.id); !exists { // the deletion of its copy may be in flight
 		return true, nil
 	}
-	req := e.cluster.Nodes.BeginEviction(node, digest, 0)
+	req := e.cluster.Images.BeginEviction(node, digest, 0)
 	if req != nil {
 		req.BucketCopy = name
 	}

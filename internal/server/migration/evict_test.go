@@ -65,7 +65,7 @@ func TestEviction(t *testing.T) {
 					t.Errorf("images (-want +got):\n%s", diff)
 				}
 				for _, digest := range tt.want {
-					if known := c.Cluster.Nodes.Images(c.Node.ID); len(known) != len(tt.want) || c.Cluster.Nodes.Lacks(c.Node.ID, digest) {
+					if known := c.Cluster.Images.OnNode(c.Node.ID); len(known) != len(tt.want) || c.Cluster.Images.Lacks(c.Node.ID, digest) {
 						t.Errorf("the server has recorded %v, want %v", known, tt.want)
 					}
 				}
@@ -92,7 +92,7 @@ func TestEvictionOnAllNodes(t *testing.T) {
 		for _, n := range all {
 			images, calls = images+len(n.Images()), calls+len(n.Calls())
 		}
-		if images != 7 || calls != 2 || len(c.Cluster.Nodes.Holders(servertest.BaseDigest)) != 1 {
+		if images != 7 || calls != 2 || len(c.Cluster.Images.Holders(servertest.BaseDigest)) != 1 {
 			t.Errorf("%d images after %d commands; want two evictions, and one copy of base left", images, calls)
 		}
 	})
@@ -118,7 +118,7 @@ func TestCreateOvertakenByEviction(t *testing.T) {
 	other.DiskPressure = "full" // so that it is no candidate
 	c.Join(t, other)
 	c.Agents.Set(c.Node.ID, &overtaken{c.Node, func() {
-		c.Cluster.Nodes.BeginEviction(c.Node.ID, servertest.BaseDigest, 1)
+		c.Cluster.Images.BeginEviction(c.Node.ID, servertest.BaseDigest, 1)
 		c.Node.SetImages()
 	}})
 	if box := servertest.MustCreate(t, c, servertest.MinuteRequest()); box.State != types.StateRunning || len(c.Node.Images()) != 1 {

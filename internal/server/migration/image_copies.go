@@ -89,7 +89,7 @@ func unusedImages(images map[string]bool, all []types.Template) map[string]bool 
 
 // listBucket lists the copies through a random node that supports that, and records the listing.
 func (mg *Migrator) listBucket(ctx context.Context) (types.NodeID, []imageCopy, error) {
-	before, nodes := mg.cluster.Nodes.BucketImages(), mg.cluster.Nodes.Summaries(time.Now())
+	before, nodes := mg.cluster.Images.Listing(), mg.cluster.Nodes.Summaries(time.Now())
 	trusted := slices.ContainsFunc(mg.cluster.Nodes.Schedulable(), func(id types.NodeID) bool { return len(mg.cluster.Nodes.RecordOf(id).Reach()) == 0 })
 	for _, i := range rand.Perm(len(nodes)) { //nolint:gosec // the order only avoids a faulty node
 		if !nodes[i].Ready || trusted && len(nodes[i].Reach) > 0 {
@@ -102,7 +102,7 @@ func (mg *Migrator) listBucket(ctx context.Context) (types.NodeID, []imageCopy, 
 		if err != nil {
 			return "", nil, fmt.Errorf("node %s: list the images in the bucket: %w", nodes[i].ID, err)
 		}
-		mg.cluster.Nodes.SetBucketImages(before, imagesOf(copies), time.Now())
+		mg.cluster.Images.SetListing(before, imagesOf(copies), time.Now())
 		return nodes[i].ID, copies, nil
 	}
 	return "", nil, errdefs.Conflictf("no ready node can list the images in the bucket")

@@ -231,7 +231,7 @@ func (mg *Migrator) chooseTargets(box *types.Sandbox, ask *scheduler.Request) ([
 
 // prefetch fetches the image on the first target that can get it, and drops the targets before that one.
 func (mg *Migrator) prefetch(ctx context.Context, t *transfer) error {
-	if len(mg.cluster.Nodes.Suppliers(t.Sandbox.ImageDigest)) == 0 {
+	if len(mg.cluster.Images.Suppliers(t.Sandbox.ImageDigest)) == 0 {
 		return nil // as after the deletion of its build: the target gets the image from the source, with the sandbox
 	}
 	var last error

@@ -122,7 +122,7 @@ func TestMoveAfterTemplateIsDeleted(t *testing.T) {
 	box := servertest.MustCreate(t, c, servertest.MinuteRequest())
 	second.SetImages()
 	c.Join(t, second)
-	c.Cluster.Nodes.SetImage(c.Node.ID, box.ImageDigest, false) // as the deletion does
+	c.Cluster.Images.Set(c.Node.ID, box.ImageDigest, false) // as the deletion does
 	if _, err := c.Migration.Move(t.Context(), box.ID); err != nil {
 		t.Error(err)
 	}

@@ -219,7 +219,7 @@ func (mg *Migrator) clusterView(now time.Time) *copyView {
 		now: now, paused: mg.cluster.Index.Paused(), records: mg.cluster.Records.AllReplicas(), limits: mg.cluster.Limits,
 		popular: mg.templates.Popular.Recent(now), lostAtHome: mg.cluster.Records.IsLostAtHome, restoring: mg.cluster.Restoring.Load(),
 		pointed: mg.cluster.Index.WithRecoveryPoints(), points: mg.cluster.Points.All(), sandbox: mg.cluster.Index.Get, homeOf: mg.cluster.HomeOf,
-		bucket: mg.cluster.Nodes.BucketImages(), outliveNode: mg.volumes.OutliveNode,
+		bucket: mg.cluster.Images.Listing(), outliveNode: mg.volumes.OutliveNode,
 		alive: func(id types.SandboxID) bool {
 			box, ok := mg.cluster.Index.Get(id)
 			return ok && !box.Gone()
@@ -339,7 +339,7 @@ func (mg *Migrator) copyPaused(ctx context.Context, j Job) error {
 		r.Bucket, r.Sealed = true, req.GetKeys()[r.ImageDigest] != nil
 		return publish(ctx, r)
 	}
-	if len(mg.cluster.Nodes.Suppliers(r.ImageDigest)) > 0 { // the image of a deleted build arrives with the checkpoint
+	if len(mg.cluster.Images.Suppliers(r.ImageDigest)) > 0 { // the image of a deleted build arrives with the checkpoint
 		if err := mg.cluster.Fetch(ctx, j.Node, &agentv1.FetchRequest{ImageDigest: r.ImageDigest, TemplateId: string(r.TemplateID), Project: j.payer()}); err != nil {
 			return err
 		}

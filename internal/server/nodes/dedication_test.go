@@ -103,7 +103,7 @@ func TestDedicatedNodeSuppliesNoOtherProject(t *testing.T) {
 	sibling := servertest.NewNode("cccccc")
 	sibling.ContainerProjects = n.ContainerProjects
 	c.Join(t, sibling)
-	table := c.Cluster.Nodes
+	table := c.Cluster.Images
 	for _, digest := range []string{servertest.BaseDigest, "sha256:1"} {
 		if got := table.Peers(c.Node.ID, digest); len(got) > 0 {
 			t.Errorf("the general node would fetch %s from %v", digest, got)
@@ -149,11 +149,11 @@ func TestBuildOfADedicatedNodeStaysInItsProjects(t *testing.T) {
 	app := build(n, "a1", servertest.RecipeFrom("a"))
 	c.Join(t, c.Node)
 	wantShared(app, false)
-	if got := c.Cluster.Nodes.Peers("dddddd", "sha256:a1"); len(got) == 0 {
+	if got := c.Cluster.Images.Peers("dddddd", "sha256:a1"); len(got) == 0 {
 		t.Error("the project cannot use its build on a general node")
 	}
 
-	c.Cluster.Nodes.SetImage(c.Node.ID, "sha256:a1", true)
+	c.Cluster.Images.Set(c.Node.ID, "sha256:a1", true)
 	c.Cluster.Nodes.MarkDisconnected(n.ID, time.Now())
 	wantShared(build(c.Node, "a2", templates.Recipe{FromTemplate: "a1"}), false)
 

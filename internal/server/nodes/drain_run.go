@@ -269,13 +269,13 @@ func isPermanent(err error) bool {
 // evacuateBuilds copies the templates and snapshots that only this node has to other nodes, and describes those that failed.
 // standsIn reports whether a node's copy can replace that of a draining node. With only dedicated nodes left, none could do better.
 func (ns *Manager) standsIn(other, draining types.NodeID, what string) bool {
-	table := ns.cluster.Nodes
+	table := ns.cluster.Images
 	supplies := func(n types.NodeID) bool { return n != draining && table.Supplies(n, draining, what) }
-	return supplies(other) || !table.Supplies(draining, "", what) || !slices.ContainsFunc(table.Schedulable(), supplies)
+	return supplies(other) || !table.Supplies(draining, "", what) || !slices.ContainsFunc(ns.cluster.Nodes.Schedulable(), supplies)
 }
 
 func (ns *Manager) evacuateBuilds(ctx context.Context, node types.NodeID) (left []string) {
-	all, err := ns.templates.Select(ctx, templates.UsingAny(ns.cluster.Nodes.Images(node))...)
+	all, err := ns.templates.Select(ctx, templates.UsingAny(ns.cluster.Images.OnNode(node))...)
 	if err != nil {
 		return []string{"the templates cannot be read: " + err.Error()}
 	}
@@ -300,10 +300,10 @@ func (ns *Manager) onlyAt(node types.NodeID, b types.Build) bool {
 	}
 	open := ns.cluster.Nodes.Schedulable()
 	for _, key := range keys {
-		if key == "" || ns.cluster.Nodes.Lacks(node, key) {
+		if key == "" || ns.cluster.Images.Lacks(node, key) {
 			continue
 		}
-		if !slices.ContainsFunc(ns.cluster.Nodes.Holders(key), func(n types.NodeID) bool {
+		if !slices.ContainsFunc(ns.cluster.Images.Holders(key), func(n types.NodeID) bool {
 			return n != node && slices.Contains(open, n) && ns.standsIn(n, node, key)
 		}) {
 			return true

@@ -146,7 +146,7 @@ func (m *Manager) missingTemplates(ctx context.Context) ([]Difference, error) {
 			if b.Checkpoint != "" {
 				data = b.ID
 			}
-			if b.State == types.BuildReady && !templates.CanPull(&b) && !m.cfg.Cluster.Nodes.Fetchable(data) {
+			if b.State == types.BuildReady && !templates.CanPull(&b) && !m.cfg.Cluster.Images.Fetchable(data) {
 				advice := fmt.Sprintf("no node has the data of %s:%s in project %s: delete it, or create it again", templates.NameFor(*t, string(t.ID)), tag, t.Project)
 				out = append(out, Difference{Kind: "missing_template", ID: string(t.ID) + ":" + tag, Advice: advice})
 			}

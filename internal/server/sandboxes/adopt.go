@@ -22,7 +22,7 @@ func (c *Checkpoints) UnrecordedSnapshots(ctx context.Context) (map[string]types
 	holders := map[string]types.NodeID{}
 	for _, n := range c.cluster.Nodes.List(time.Now()) {
 		if c.cluster.Nodes.IsReporting(n.ID) {
-			for id := range c.cluster.Nodes.Images(n.ID) {
+			for id := range c.cluster.Images.OnNode(n.ID) {
 				holders[id] = n.ID
 			}
 		}

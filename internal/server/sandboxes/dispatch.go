@@ -118,7 +118,7 @@ func (c *Manager) createTimeout(spec *createSpec, candidates []types.NodeID) tim
 	if spec.msg.GetCheckpointId() != "" {
 		timeout = spec.needs.Resources.SaveTimeout(timeout)
 	}
-	if slices.ContainsFunc(candidates, func(n types.NodeID) bool { return c.cluster.Nodes.Lacks(n, spec.msg.GetImageDigest()) }) {
+	if slices.ContainsFunc(candidates, func(n types.NodeID) bool { return c.cluster.Images.Lacks(n, spec.msg.GetImageDigest()) }) {
 		const slowTransfer = 20 << 20 // bytes per second
 		timeout += time.Duration(spec.imageBytes/slowTransfer) * time.Second
 	}

@@ -105,6 +105,6 @@ func (c *Manager) save(ctx context.Context, h *cluster.Handle, msg *agentv1.Snap
 		}
 		return nil, err
 	}
-	c.cluster.Nodes.SetImage(h.Sandbox.NodeID, msg.GetCheckpointId(), true)
+	c.cluster.Images.Set(h.Sandbox.NodeID, msg.GetCheckpointId(), true)
 	return resp.GetCheckpoint(), nil
 }

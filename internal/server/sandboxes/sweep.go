@@ -80,7 +80,7 @@ func (c *Checkpoints) runSweeps(ctx context.Context) {
 func (c *Checkpoints) SweepAll(ctx context.Context) {
 	for _, n := range c.cluster.Nodes.List(time.Now()) {
 		if c.cluster.Nodes.IsReporting(n.ID) {
-			held := slices.Collect(maps.Keys(c.cluster.Nodes.Images(n.ID)))
+			held := slices.Collect(maps.Keys(c.cluster.Images.OnNode(n.ID)))
 			c.sweepOrLog(ctx, sweepJob{node: n.ID, checkpoints: held})
 		}
 	}
@@ -147,7 +147,7 @@ func (c *Checkpoints) discard(ctx context.Context, node types.NodeID, id string)
 
 // discardAll discards a checkpoint on the nodes that have fetched it, and then on its source.
 func (c *Checkpoints) discardAll(ctx context.Context, source types.NodeID, id string) {
-	others := slices.DeleteFunc(c.cluster.Nodes.Holders(id), func(node types.NodeID) bool { return node == source })
+	others := slices.DeleteFunc(c.cluster.Images.Holders(id), func(node types.NodeID) bool { return node == source })
 	for _, node := range append(others, source) {
 		c.discard(ctx, node, id)
 	}
@@ -163,7 +163,7 @@ func (c *Checkpoints) remove(ctx context.Context, node types.NodeID, id string) 
 	if _, err := agent.RemoveCheckpoint(ctx, &agentv1.RemoveCheckpointRequest{CheckpointId: id}); err != nil {
 		return wire.FromNode(node, err)
 	}
-	c.cluster.Nodes.SetImage(node, id, false)
+	c.cluster.Images.Set(node, id, false)
 	return nil
 }
 

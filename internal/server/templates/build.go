@@ -487,7 +487,7 @@ func (c *Manager) launch(ctx context.Context, t task) error {
 	}
 	began := time.Now()
 	node, err := c.place(ctx, &t)
-	if err == nil && !c.cluster.Nodes.Lacks(node, t.message.GetBaseImageDigest()) { // otherwise prepare fetches it first
+	if err == nil && !c.cluster.Images.Lacks(node, t.message.GetBaseImageDigest()) { // otherwise prepare fetches it first
 		if err = c.send(ctx, node, t.message); err == nil {
 			t.message = nil
 		}

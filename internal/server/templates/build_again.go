@@ -164,7 +164,7 @@ func (c *Manager) beginAgain(ctx context.Context, t *types.Template, next *task)
 func (bd *builder) discardCheckpoint(ctx context.Context, build string) error {
 	ctx, cancel := context.WithTimeout(ctx, bd.cluster.Limits.CallDeadline)
 	defer cancel()
-	nodes := bd.cluster.Nodes.Holders(build)
+	nodes := bd.cluster.Images.Holders(build)
 	if last := bd.Builds.get(build).node; last != "" && !slices.Contains(nodes, last) { // it may not have registered yet
 		nodes = append(nodes, last)
 	}
@@ -176,7 +176,7 @@ func (bd *builder) discardCheckpoint(ctx context.Context, build string) error {
 		if err = wire.FromNode(node, err); err != nil && !errors.Is(err, errdefs.ErrNotFound) {
 			return err
 		}
-		bd.cluster.Nodes.SetImage(node, build, false)
+		bd.cluster.Images.Set(node, build, false)
 	}
 	return nil
 }

@@ -281,8 +281,8 @@ func (bd *builder) finishBuild(ctx context.Context, b Build) error {
 		b.State, b.Error = types.BuildFailed, err.Error()
 	}
 	if b.State == types.BuildReady { // before the record makes the build usable
-		bd.cluster.Nodes.SetImage(b.node, b.Result.ImageDigest, true)
-		bd.cluster.Nodes.SetImage(b.node, b.checkpoint, true)
+		bd.cluster.Images.Set(b.node, b.Result.ImageDigest, true)
+		bd.cluster.Images.Set(b.node, b.checkpoint, true)
 	}
 	t, err = bd.recordResult(ctx, t.ID, &b)
 	if err != nil && !errors.Is(err, errDone) && !errors.Is(err, errdefs.ErrNotFound) {

@@ -171,7 +171,7 @@ func (bd *builder) place(ctx context.Context, t *task) (types.NodeID, error) {
 	for i := range fits {
 		node := fits[i].Node
 		options[i] = assignment{node: node, cpus: max(1, float64(bd.cluster.Nodes.RecordOf(node).Machine.MilliCPU)/1000), plain: isPlain(t.message)}
-		if pulls || bd.cluster.Nodes.Lacks(node, t.message.GetBaseImageDigest()) {
+		if pulls || bd.cluster.Images.Lacks(node, t.message.GetBaseImageDigest()) {
 			options[i].missing = 1
 		}
 		if pulls {

@@ -79,7 +79,7 @@ func (t *task) needs() scheduler.Request {
 // sendBase has a node fetch the base image of a build, if it lacks it.
 func (bd *builder) sendBase(ctx context.Context, node types.NodeID, t task) error {
 	digest := t.message.GetBaseImageDigest()
-	if !bd.cluster.Nodes.Lacks(node, digest) {
+	if !bd.cluster.Images.Lacks(node, digest) {
 		return nil
 	}
 	all, err := bd.Select(ctx, Using(digest))
@@ -128,7 +128,7 @@ func (bd *builder) resolveBase(ctx context.Context, t task) error {
 	case err != nil && bd.cluster.Nodes.IsRestarting(node): // the image may well be available
 		return err
 	case err == nil && b.State == types.BuildReady:
-		bd.cluster.Nodes.SetImage(node, b.Result.ImageDigest, true)
+		bd.cluster.Images.Set(node, b.Result.ImageDigest, true)
 		msg.BaseImageDigest, msg.BaseGuest, msg.BaseConfig = b.Result.ImageDigest, wire.GuestToWire(b.Result.Guest), wire.ConfigToWire(&b.Result)
 	default:
 		why := b.Error

@@ -221,7 +221,7 @@ func (oc *configRepair) recorded(ctx context.Context, b *types.Build) (sourceCon
 // describe queries the nodes that have a build's image until one succeeds.
 func (oc *configRepair) describe(ctx context.Context, b *types.Build, req *agentv1.DescribeImageRequest) (sourceConfig, error) {
 	err := errdefs.Unavailablef("no ready node has image %s", b.ImageDigest)
-	for _, node := range oc.cluster.Nodes.Suppliers(b.ImageDigest) {
+	for _, node := range oc.cluster.Images.Suppliers(b.ImageDigest) {
 		var w *agentv1.DescribeImageResponse
 		if w, err = oc.describeAt(ctx, node, req); err == nil {
 			return sourceConfigFromWire(w), nil

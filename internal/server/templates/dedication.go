@@ -50,8 +50,8 @@ func (ts *templates) checkProducer(ctx context.Context, t *types.Template, b *ty
 
 // isAvailableToAll reports whether a ready node has a build's image, and no other node could make it available to more projects.
 func (ts *templates) isAvailableToAll(b *types.Build) bool {
-	table := ts.cluster.Nodes
-	if !table.HasTrusted() {
+	table := ts.cluster.Images
+	if !ts.cluster.Nodes.HasTrusted() {
 		return len(table.Holders(b.ImageDigest)) > 0
 	}
 	return len(b.OnlyFor) == 0 && len(table.Suppliers(b.ImageDigest)) > 0

@@ -114,8 +114,7 @@ func (c *Manager) Use(ctx context.Context, t *types.Template, b types.Build) (ty
 }
 
 func (c *Manager) isEvicted(user types.Project, b *types.Build) bool {
-	nodes := c.cluster.Nodes
-	return CanPull(b) && !c.cluster.Limits.Standalone && nodes.NoneHas(func() bool { return nodes.HasSource(user, b.ImageDigest) })
+	return CanPull(b) && !c.cluster.Limits.Standalone && c.cluster.Nodes.NoneHas(func() bool { return c.cluster.Images.HasSource(user, b.ImageDigest) })
 }
 
 func (c *Manager) pullAgain(ctx context.Context, id types.TemplateID, build string, user types.Project) (types.Build, error) {
@@ -137,7 +136,7 @@ func (c *Manager) pullAgain(ctx context.Context, id types.TemplateID, build stri
 	case old.Origin.Tools && (made.Origin == nil || !made.Origin.Tools):
 		return old, PullError(old.Origin.Source, "the template's tools could not be installed again; build the template to see why", time.Time{})
 	}
-	c.cluster.Nodes.SetImage(end.node, end.Result.ImageDigest, true)
+	c.cluster.Images.Set(end.node, end.Result.ImageDigest, true)
 	t, err = c.changeTemplate(ctx, id, func(t *types.Template) error {
 		return changeBuild(t, build, func(b *types.Build) error { // the guest agent or the tools may be newer
 			if b.ImageDigest != end.Result.ImageDigest {

@@ -76,7 +76,7 @@ func (c *Manager) SweepImages(ctx context.Context, node types.NodeID) error {
 	left, listErr := c.listImages(ctx, node)
 	for _, im := range left {
 		if swept[im.GetDigest()] { // a new template has built the same image meanwhile
-			c.cluster.Nodes.SetImage(node, im.GetDigest(), true)
+			c.cluster.Images.Set(node, im.GetDigest(), true)
 		}
 	}
 	return errors.Join(err, listErr)

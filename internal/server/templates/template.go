@@ -235,7 +235,7 @@ func (c *Manager) GetUsable(ctx context.Context, ref string) (types.Template, er
 	if c.isOutdated(ctx, &t, &b) {
 		return types.Template{}, errdefs.NotFoundf("template %q is outdated: build it again", ref)
 	}
-	if nodes := c.cluster.Nodes; t.Kind == types.TemplateBuilt && !CanPull(&b) && nodes.NoneHas(func() bool { return nodes.Fetchable(b.ImageDigest) }) {
+	if nodes := c.cluster.Nodes; t.Kind == types.TemplateBuilt && !CanPull(&b) && nodes.NoneHas(func() bool { return c.cluster.Images.Fetchable(b.ImageDigest) }) {
 		return types.Template{}, errdefs.NotFoundf("the image of template %q was not found on any ready node", ref)
 	}
 	return t, nil

@@ -136,7 +136,7 @@ func (ts *templates) takeUnused(ctx context.Context, id types.TemplateID) ([]str
 }
 
 func (ts *templates) freeImage(ctx context.Context, id types.TemplateID, digest string) {
-	for _, node := range ts.cluster.Nodes.Holders(digest) {
+	for _, node := range ts.cluster.Images.Holders(digest) {
 		if err := ts.releaseImage(ctx, node, id, digest); err != nil {
 			ts.cluster.Log.LogAttrs(ctx, slog.LevelWarn, "template image not removed", cluster.NodeAttr(node), cluster.ErrAttr(err))
 		}
@@ -154,13 +154,13 @@ func (ts *templates) releaseImage(ctx context.Context, node types.NodeID, id typ
 	if _, err := agent.RemoveTemplate(ctx, &agentv1.RemoveTemplateRequest{TemplateId: string(id), ImageDigest: digest}); err != nil {
 		return wire.FromNode(node, err)
 	}
-	ts.cluster.Nodes.SetImage(node, digest, false)
+	ts.cluster.Images.Set(node, digest, false)
 	return nil
 }
 
 // freeCheckpoint removes a checkpoint from every node that may have it.
 func (ts *templates) freeCheckpoint(ctx context.Context, build string) {
-	for _, node := range ts.cluster.Nodes.Holders(build) {
+	for _, node := range ts.cluster.Images.Holders(build) {
 		agent, err := ts.cluster.Agent(node)
 		if err != nil {
 			continue
@@ -170,6 +170,6 @@ func (ts *templates) freeCheckpoint(ctx context.Context, build string) {
 			ts.cluster.Log.LogAttrs(ctx, slog.LevelWarn, "checkpoint not removed", cluster.NodeAttr(node), slog.String("build_id", build), cluster.ErrAttr(err))
 			continue
 		}
-		ts.cluster.Nodes.SetImage(node, build, false)
+		ts.cluster.Images.Set(node, build, false)
 	}
 }

@@ -36,9 +36,9 @@ func (c *Manager) pushNode(ctx context.Context, id types.TemplateID, image strin
 	if err := c.cluster.Nodes.RecordOf(req.Node).Projects.Check(project); err != nil { // the request has the project's registry login
 		return "", err
 	}
-	holders := slices.DeleteFunc(c.cluster.Nodes.Holders(image), func(n types.NodeID) bool { return !c.cluster.Nodes.RecordOf(n).Projects.Serves(project) })
+	holders := slices.DeleteFunc(c.cluster.Images.Holders(image), func(n types.NodeID) bool { return !c.cluster.Nodes.RecordOf(n).Projects.Serves(project) })
 	switch {
-	case len(holders) == 0 && c.cluster.Nodes.Fetchable(image):
+	case len(holders) == 0 && c.cluster.Images.Fetchable(image):
 		if node = req.Node; node == "" {
 			if node, err = c.nodeFor(&agentv1.BuildRequest{BaseImageDigest: image, Cache: string(project)}); err != nil {
 				return "", err

@@ -58,7 +58,7 @@ func New(cl *cluster.Cluster, records TemplateRecords, uploadDir string, uploadS
 		templates: ts, Uploads: uploads, Popular: newPopular(),
 		builder: &builder{templates: ts, uploads: uploads, Builds: newBuilds(2*cl.Limits.MaxBuilds, cl.Nodes.SchedulableSize)},
 	}
-	cl.Nodes.SetAudiences(metered.index.audiences)
+	cl.Images.SetAudiences(metered.index.audiences)
 	c.repulls.Detached, c.requeue = true, c.startAgain
 	c.configs = &configRepair{c}
 	return c
