@@ -132,14 +132,12 @@ func (mv *mover) fromRecoveryPoint(p *agentv1.Parcel, req *agentv1.ReceiveReques
 		return nil, err
 	}
 	r.GuestLost, r.PausedAt = true, wire.TimeFromWire(lost.GetRecoveryPoint().GetAt())
-	if req.GetStayEnded() {
-		r.Ending, r.EndedAt = journal.Ending{State: types.StateLost, Reason: lost.GetReason(), Type: "arrived"}, wire.TimeFromWire(lost.GetEndedAt())
-		if lost.GetState() == agentv1.State_STATE_FAILED {
-			r.Ending.State = types.StateFailed
-		}
-		if r.EndedAt.IsZero() && !r.Interrupted {
-			r.Ending.Type = "lost"
-		}
+	r.Ending, r.EndedAt = journal.Ending{State: types.StateLost, Reason: lost.GetReason(), Type: "arrived"}, wire.TimeFromWire(lost.GetEndedAt())
+	if lost.GetState() == agentv1.State_STATE_FAILED {
+		r.Ending.State = types.StateFailed
+	}
+	if r.EndedAt.IsZero() && !r.Interrupted {
+		r.Ending.Type = "lost"
 	}
 	return r, nil
 }
@@ -150,17 +148,9 @@ func (mv *mover) fromRecoveryPoint(p *agentv1.Parcel, req *agentv1.ReceiveReques
 func (mv *mover) arriveLost(ctx context.Context, in *instance) error {
 	r := in.record()
 	r.RecoveryPoint = r.PausePoint()
-	if e := r.Ending; e.State != "" {
-		r.Reason, r.EndedAt = e.Reason, cmp.Or(r.EndedAt, now())
-		return mv.apply(ctx, in, r, transition{to: e.State, event: e.Type, line: "its recovery point arrived from another node"})
-	}
-	// A server of 0.4 leaves the recovery to the node.
-	r.Checkpoint, r.PausedBytes, r.Received = "", 0, false
-	r.Ending = journal.Ending{State: types.StateLost, Cause: types.CauseHostFailure, Reason: "its node was lost", Type: "lost", Recover: r.RecoversAutomatically()}
-	if err := mv.apply(ctx, in, r, transition{to: types.StateStopping, durable: true}); err != nil {
-		return err
-	}
-	return mv.guests.stop(ctx, in, r.Ending)
+	e := r.Ending // empty in a record that 0.4 has written
+	r.Reason, r.EndedAt = e.Reason, cmp.Or(r.EndedAt, now())
+	return mv.apply(ctx, in, r, transition{to: cmp.Or(e.State, types.StateLost), event: cmp.Or(e.Type, "lost"), line: "its recovery point arrived from another node"})
 }
 
 // timeLeft returns the lifetime that an interrupted sandbox had left.

@@ -104,11 +104,11 @@ type Load struct {
 	LowDisk bool
 	// Evacuation is how far the node's evacuation has come.
 	Evacuation agentv1.Evacuation
-	// Version, MaxSandboxes and RunQueue are 0 for nodes before 0.5.
+	// Version orders the loads of one registration.
 	Version      int64
 	MaxSandboxes int
 	RunQueue     float64
-	// Contention is the share of their time that busy guests wait for a CPU, from 0 to 1. It is nil for nodes before 0.6.
+	// Contention is the share of their time that busy guests wait for a CPU, from 0 to 1. It is nil if the node reports none.
 	Contention *float64
 }
 

@@ -236,11 +236,7 @@ func (f *NodeTable) setLoad(m *nodeEntry, load *agentv1.Load) {
 // expected returns the node's allocation and its number of sandboxes, with the requests that its load does not include yet.
 func (m *nodeEntry) expected() (allocated types.Resources, sandboxes int) {
 	allocated, sandboxes = m.load.Allocated, m.load.Sandboxes
-	unseen := m.unseen
-	if m.load.Version == 0 { // a node before 0.5 reports only how many creates it has admitted
-		unseen = unseen[min(max(0, m.load.Creating), len(unseen)):]
-	}
-	for _, r := range unseen {
+	for _, r := range m.unseen {
 		allocated, sandboxes = allocated.Add(r.size), sandboxes+btoi(r.runs)
 	}
 	return allocated, sandboxes

@@ -132,7 +132,7 @@ func (v *copyView) unrecordedReplicas(alive func(types.SandboxID) bool) map[stri
 }
 
 // AdoptReplica recovers the sandbox of an unrecorded replica on the node that has the replica. The caller must make sure that no silent node
-// can have the sandbox. Errors: ErrConflict if the sandbox exists, ErrUnsupported if the node is older than 0.3.
+// can have the sandbox. Errors: ErrConflict if the sandbox exists, ErrUnsupported if the replica does not describe its sandbox.
 func (mg *Migrator) AdoptReplica(ctx context.Context, node types.NodeID, checkpoint string) error {
 	agent, err := mg.cluster.Agent(node)
 	if err != nil {
@@ -147,7 +147,7 @@ func (mg *Migrator) AdoptReplica(ctx context.Context, node types.NodeID, checkpo
 	box := resp.GetSandbox()
 	id := types.SandboxID(box.GetId())
 	if id == "" {
-		return errdefs.Unsupportedf("node %s cannot describe replica %s: upgrade the node", mg.cluster.Nodes.NameOf(node), checkpoint)
+		return errdefs.Unsupportedf("replica %s on node %s has no description of its sandbox", checkpoint, mg.cluster.Nodes.NameOf(node))
 	}
 	if of, _ := wire.ParsePauseID(checkpoint); of != id || !mg.cluster.Nodes.RecordOf(node).Reach().Serves(types.ParseProject(box.GetProject())) {
 		return errdefs.Deniedf("node %s may not have replica %s", mg.cluster.Nodes.NameOf(node), checkpoint)

@@ -87,7 +87,7 @@ func unusedImages(images map[string]bool, all []types.Template) map[string]bool 
 	return unused
 }
 
-// listBucket lists the copies through a random node that supports that, and records the listing.
+// listBucket lists the copies through a random node that has the bucket, and records the listing.
 func (mg *Migrator) listBucket(ctx context.Context) (types.NodeID, []imageCopy, error) {
 	before, nodes := mg.cluster.Images.Listing(), mg.cluster.Nodes.Summaries(time.Now())
 	trusted := slices.ContainsFunc(mg.cluster.Nodes.Schedulable(), func(id types.NodeID) bool { return len(mg.cluster.Nodes.RecordOf(id).Reach()) == 0 })

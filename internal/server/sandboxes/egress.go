@@ -17,7 +17,7 @@ import (
 
 // SetEgress replaces a running sandbox's outbound rules and its injection, and returns once its node enforces them. nil gives the sandbox
 // internet access, up to its project's ceiling.
-// Errors: ErrInvalid, ErrDenied beyond the ceiling, ErrNotFound, ErrConflict if it is paused, ErrUnsupported if its node runs an earlier version.
+// Errors: ErrInvalid, ErrDenied beyond the ceiling, ErrNotFound, ErrConflict if it is paused.
 func (c *Manager) SetEgress(ctx context.Context, id types.SandboxID, rules *types.EgressRules, in types.Injection) (box types.Sandbox, err error) {
 	if err := rules.Check(); err != nil {
 		return types.Sandbox{}, err
@@ -69,9 +69,6 @@ func (c *Manager) narrowPaused(ctx context.Context, h *cluster.Handle) error {
 		return nil
 	}
 	box, err := c.commandEgress(ctx, *h, c.cluster.Ceilings.Of(box.Project).Narrow(box.OutboundRules()))
-	if errors.Is(err, errdefs.ErrUnsupported) { // the ceiling applies once the node is upgraded
-		return nil
-	}
 	if err == nil {
 		h.Sandbox = box
 	}
@@ -147,7 +144,7 @@ func (c *Manager) commandEgress(ctx context.Context, h cluster.Handle, rules *ty
 }
 
 // EgressLog returns up to limit entries of a sandbox's egress log after the given time, oldest first. The log of an ended sandbox is
-// available while its node retains it. Errors: ErrNotFound, ErrUnsupported if its node runs an earlier version.
+// available while its node retains it. Errors: ErrNotFound.
 func (c *Manager) EgressLog(ctx context.Context, id types.SandboxID, after time.Time, limit int) ([]types.EgressEntry, error) {
 	if limit < 1 || limit > types.MaxEgressEntries {
 		return nil, errdefs.Invalidf("limit %d: must be 1 to %d", limit, types.MaxEgressEntries)

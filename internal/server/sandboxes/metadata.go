@@ -16,7 +16,7 @@ import (
 )
 
 // SetMetadata sets keys of a running sandbox's metadata, and removes those whose value is empty.
-// Errors: ErrInvalid, ErrNotFound, ErrConflict if it is paused, ErrUnsupported if its node runs an earlier version.
+// Errors: ErrInvalid, ErrNotFound, ErrConflict if it is paused.
 func (c *Manager) SetMetadata(ctx context.Context, id types.SandboxID, changes map[string]string) (types.Sandbox, error) {
 	ctx, cancel := context.WithTimeout(ctx, c.cluster.Limits.CreateDeadline)
 	defer cancel()

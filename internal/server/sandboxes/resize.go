@@ -19,7 +19,7 @@ import (
 const resizeSteps = 4
 
 // Resize reboots a running or paused sandbox from its files with other resources, on its node. Zero fields are unchanged.
-// Errors: ErrInvalid, ErrNotFound, ErrExhausted if capacity or quota is lacking, ErrUnsupported for an old node, ErrUnavailable.
+// Errors: ErrInvalid, ErrNotFound, ErrExhausted if capacity or quota is lacking, ErrUnsupported if its node cannot provide the GPUs, ErrUnavailable.
 func (c *Manager) Resize(ctx context.Context, id types.SandboxID, size types.Resources) (types.Sandbox, error) {
 	h, err := c.cluster.Resolve(ctx, id)
 	if err != nil {
