@@ -22,6 +22,21 @@ func (c *Cluster) Agent(node types.NodeID) (agentv1connect.AgentServiceClient, e
 	return gatedAgent{a, c, node}, nil
 }
 
+// AgentClient is the client of a node.
+type AgentClient = agentv1connect.AgentServiceClient
+
+// Call sends one request to a node, with CallDeadline. method is one of AgentClient. Errors: ErrUnavailable, and those of the node.
+func Call[Req, Resp any](ctx context.Context, c *Cluster, node types.NodeID, method func(AgentClient, context.Context, *Req) (*Resp, error), req *Req) (*Resp, error) {
+	agent, err := c.Agent(node)
+	if err != nil {
+		return nil, err
+	}
+	ctx, cancel := context.WithTimeout(ctx, c.Limits.CallDeadline)
+	defer cancel()
+	resp, err := method(agent, ctx, req)
+	return resp, wire.FromNode(node, err)
+}
+
 // pollInterval is the polling interval for a sandbox in a transient state.
 const pollInterval = 20 * time.Millisecond
 

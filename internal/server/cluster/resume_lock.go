@@ -14,11 +14,11 @@ import (
 // LockForResume prevents a recovery on another node while the sandbox's node resumes it. It holds the sandbox's lock until release
 // is called, and deletes its replica record. It waits for a move or a recovery in progress, and updates h to the new node.
 // Errors: ErrUnavailable if a recovery cannot finish now.
-func (c *Cluster) LockForResume(ctx context.Context, h *Handle) (permitted bool, release func(), err error) {
+func (c *Cluster) LockForResume(ctx context.Context, h *Handle) (release func(), err error) {
 	for {
 		release, err = c.Locks.Acquire(ctx, h.Sandbox.ID)
 		if err != nil {
-			return false, nil, err
+			return nil, err
 		}
 		box, known := c.Index.Get(h.Sandbox.ID)
 		r, _ := c.Records.Replica(h.Sandbox.ID)
@@ -27,10 +27,10 @@ func (c *Cluster) LockForResume(ctx context.Context, h *Handle) (permitted bool,
 		}
 		release()
 		if r.Returning && (!c.Nodes.IsReady(r.Home) || !retry.Wait(ctx, pollInterval)) {
-			return false, nil, c.recovering(h.Sandbox.ID, r.Home)
+			return nil, c.recovering(h.Sandbox.ID, r.Home)
 		}
 		if *h, err = c.Resolve(ctx, h.Sandbox.ID); err != nil {
-			return false, nil, err
+			return nil, err
 		}
 	}
 	switch {
@@ -48,10 +48,10 @@ func (c *Cluster) LockForResume(ctx context.Context, h *Handle) (permitted bool,
 	}
 	if err != nil {
 		release()
-		return false, nil, err
+		return nil, err
 	}
 	h.Locked = true
-	return true, release, nil
+	return release, nil
 }
 
 func (c *Cluster) recovering(id types.SandboxID, on types.NodeID) error {

@@ -113,14 +113,8 @@ func (mg *Migrator) knows(ctx context.Context, id types.SandboxID, at types.Node
 
 // getFromNode queries a node for a sandbox.
 func (mg *Migrator) getFromNode(ctx context.Context, id types.SandboxID, at types.NodeID) (box types.Sandbox, known bool, err error) {
-	agent, err := mg.cluster.Agent(at)
-	if err != nil {
-		return box, false, err
-	}
-	ctx, cancel := context.WithTimeout(ctx, mg.cluster.Limits.CallDeadline)
-	defer cancel()
-	resp, err := agent.Get(ctx, &agentv1.GetRequest{Id: string(id)})
-	if err = wire.FromNode(at, err); errors.Is(err, errdefs.ErrNotFound) {
+	resp, err := cluster.Call(ctx, mg.cluster, at, cluster.AgentClient.Get, &agentv1.GetRequest{Id: string(id)})
+	if errors.Is(err, errdefs.ErrNotFound) {
 		return box, false, nil
 	}
 	if err != nil {

@@ -12,6 +12,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/types"
 	agentv1 "github.com/cloister-dev/cloister/internal/rpc/gen/agent/v1"
 	"github.com/cloister-dev/cloister/internal/rpc/wire"
+	"github.com/cloister-dev/cloister/internal/server/cluster"
 	"github.com/cloister-dev/cloister/internal/server/templates"
 )
 
@@ -112,15 +113,9 @@ func (mg *Migrator) MakeRoom(ctx context.Context, node types.NodeID, bytes int64
 }
 
 func (mg *Migrator) listUnused(ctx context.Context, node types.NodeID, need int64) (*agentv1.ListUnusedImagesResponse, error) {
-	agent, err := mg.cluster.Agent(node)
+	unused, err := cluster.Call(ctx, mg.cluster, node, cluster.AgentClient.ListUnusedImages, &agentv1.ListUnusedImagesRequest{NeedBytes: need})
 	if err != nil {
-		return nil, err
-	}
-	ctx, cancel := context.WithTimeout(ctx, mg.cluster.Limits.CallDeadline)
-	defer cancel()
-	unused, err := agent.ListUnusedImages(ctx, &agentv1.ListUnusedImagesRequest{NeedBytes: need})
-	if err != nil {
-		return nil, fmt.Errorf("node %s: list unused images: %w", node, wire.FromNode(node, err))
+		return nil, fmt.Errorf("node %s: list unused images: %w", node, err)
 	}
 	return unused, nil
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/types"
 	agentv1 "github.com/cloister-dev/cloister/internal/rpc/gen/agent/v1"
 	"github.com/cloister-dev/cloister/internal/rpc/wire"
+	"github.com/cloister-dev/cloister/internal/server/cluster"
 	"github.com/cloister-dev/cloister/internal/server/templates"
 )
 
@@ -110,19 +111,13 @@ func (mg *Migrator) listBucket(ctx context.Context) (types.NodeID, []imageCopy, 
 
 // listImageCopies returns this cluster's copies.
 func (mg *Migrator) listImageCopies(ctx context.Context, node types.NodeID) (copies []imageCopy, err error) {
-	agent, err := mg.cluster.Agent(node)
-	if err != nil {
-		return nil, err
-	}
-	ctx, cancel := context.WithTimeout(ctx, mg.cluster.Limits.CallDeadline)
-	defer cancel()
-	resp, err := agent.ListImageCopies(ctx, &agentv1.ListImageCopiesRequest{})
+	resp, err := cluster.Call(ctx, mg.cluster, node, cluster.AgentClient.ListImageCopies, &agentv1.ListImageCopiesRequest{})
 	for name, complete := range resp.GetCopies() {
 		if digest, build, ours := mg.cluster.ParseImageCopy(name); ours {
 			copies = append(copies, imageCopy{name: name, digest: digest, build: build, complete: complete})
 		}
 	}
-	return copies, wire.FromNode(node, err)
+	return copies, err
 }
 
 // removeObsolete reads the templates after the listing, so a copy's build is missing only if it was deleted.

@@ -375,14 +375,8 @@ func (mg *Migrator) CopyBuild(ctx context.Context, j Job) error {
 
 // forgetReplica deletes a replica from a node.
 func (mg *Migrator) forgetReplica(ctx context.Context, node types.NodeID, checkpoint string) error {
-	agent, err := mg.cluster.Agent(node)
-	if err != nil {
-		return err
-	}
-	ctx, cancel := context.WithTimeout(ctx, mg.cluster.Limits.CallDeadline)
-	defer cancel()
-	if _, err := agent.Forget(cluster.Confirmed(ctx), &agentv1.ForgetRequest{Replica: checkpoint}); err != nil {
-		return fmt.Errorf("node %s: drop replica %s: %w", node, checkpoint, wire.FromNode(node, err))
+	if _, err := cluster.Call(cluster.Confirmed(ctx), mg.cluster, node, cluster.AgentClient.Forget, &agentv1.ForgetRequest{Replica: checkpoint}); err != nil {
+		return fmt.Errorf("node %s: drop replica %s: %w", node, checkpoint, err)
 	}
 	mg.Replication.drop(node, checkpoint)
 	return nil

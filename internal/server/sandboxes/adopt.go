@@ -71,15 +71,9 @@ func (c *Checkpoints) AdoptSnapshot(ctx context.Context, node types.NodeID, poin
 
 // Describe returns a checkpoint that a node has. Fetch transfers nothing in that case.
 func (c *Checkpoints) Describe(ctx context.Context, node types.NodeID, id string) (*agentv1.Checkpoint, error) {
-	agent, err := c.cluster.Agent(node)
+	resp, err := cluster.Call(ctx, c.cluster, node, cluster.AgentClient.Fetch, &agentv1.FetchRequest{CheckpointId: id})
 	if err != nil {
-		return nil, err
-	}
-	ctx, cancel := context.WithTimeout(ctx, c.cluster.Limits.CallDeadline)
-	defer cancel()
-	resp, err := agent.Fetch(ctx, &agentv1.FetchRequest{CheckpointId: id})
-	if err != nil {
-		return nil, fmt.Errorf("read snapshot %s: %w", id, wire.FromNode(node, err))
+		return nil, fmt.Errorf("read snapshot %s: %w", id, err)
 	}
 	return resp.GetCheckpoint(), nil
 }

@@ -158,7 +158,7 @@ func (c *Manager) checkDamage(box *types.Sandbox) error {
 
 // resumeInPlace resumes a sandbox on the node that has it now, and updates h.
 func (c *Manager) resumeInPlace(ctx context.Context, h *cluster.Handle, req ConnectRequest) (box types.Sandbox, resumed bool, err error) {
-	permitted, release, err := c.cluster.LockForResume(ctx, h)
+	release, err := c.cluster.LockForResume(ctx, h)
 	if err != nil {
 		return types.Sandbox{}, false, err
 	}
@@ -171,7 +171,7 @@ func (c *Manager) resumeInPlace(ctx context.Context, h *cluster.Handle, req Conn
 	}
 	box, err = c.admission.WithQuota(ctx, &h.Sandbox, h.Sandbox.Resources, func() (types.Sandbox, error) {
 		var now types.Sandbox
-		now, resumed, err = c.resumeLocked(ctx, *h, req, permitted)
+		now, resumed, err = c.resumeLocked(ctx, *h, req)
 		return now, err
 	})
 	return box, resumed, err
@@ -201,7 +201,7 @@ func (c *Manager) leaveFullDisk(ctx context.Context, box *types.Sandbox) {
 }
 
 // resumeLocked sends the resume to the node. The caller holds the sandbox's lock.
-func (c *Manager) resumeLocked(ctx context.Context, h cluster.Handle, req ConnectRequest, permitted bool) (types.Sandbox, bool, error) {
+func (c *Manager) resumeLocked(ctx context.Context, h cluster.Handle, req ConnectRequest) (types.Sandbox, bool, error) {
 	id, node := h.Sandbox.ID, h.Sandbox.NodeID
 	defer c.cluster.MarkTransient(h, types.StatePaused, types.StateResuming)()
 	capacity := c.cluster.Nodes.NewReservation()
@@ -218,7 +218,7 @@ func (c *Manager) resumeLocked(ctx context.Context, h cluster.Handle, req Connec
 	err := c.cluster.Command(ctx, &h, func(ctx context.Context) (err error) {
 		resp, err = h.Agent.Resume(ctx, &agentv1.ResumeRequest{
 			Id: string(id), Timeout: wire.TimeoutToWire(req.Timeout), ExtendOnly: true, Cold: req.Cold, AutoPause: req.AutoPause,
-			Permitted: permitted, Interrupted: req.interrupted, AllowDamaged: req.AllowDamaged, Reservation: capacity.ID(),
+			Permitted: true, Interrupted: req.interrupted, AllowDamaged: req.AllowDamaged, Reservation: capacity.ID(),
 		})
 		return err
 	})

@@ -153,15 +153,9 @@ func (c *Manager) EgressLog(ctx context.Context, id types.SandboxID, after time.
 	if err != nil {
 		return nil, err
 	}
-	agent, err := c.cluster.Agent(box.NodeID)
+	resp, err := cluster.Call(ctx, c.cluster, box.NodeID, cluster.AgentClient.EgressLog, &agentv1.EgressLogRequest{Id: string(id), After: wire.TimeToWire(after), Limit: int32(limit)})
 	if err != nil {
-		return nil, err
-	}
-	ctx, cancel := context.WithTimeout(ctx, c.cluster.Limits.CallDeadline)
-	defer cancel()
-	resp, err := agent.EgressLog(ctx, &agentv1.EgressLogRequest{Id: string(id), After: wire.TimeToWire(after), Limit: int32(limit)})
-	if err != nil {
-		return nil, egressError("get the egress log", &box, wire.FromNode(box.NodeID, err))
+		return nil, egressError("get the egress log", &box, err)
 	}
 	return wire.EgressLogFromWire(resp.GetEntries()), nil
 }

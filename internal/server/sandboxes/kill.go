@@ -110,13 +110,7 @@ func isStuck(cl *cluster.Cluster, box types.Sandbox) bool {
 
 // KillAt kills a sandbox's copy on a node. Errors: those of the node.
 func (c *Manager) KillAt(ctx context.Context, node types.NodeID, id types.SandboxID) error {
-	agent, err := c.cluster.Agent(node)
-	if err != nil {
-		return err
-	}
-	ctx, cancel := context.WithTimeout(ctx, c.cluster.Limits.CallDeadline)
-	defer cancel()
-	resp, err := agent.Kill(ctx, &agentv1.KillRequest{Id: string(id), Reason: cluster.KillReason})
+	resp, err := cluster.Call(ctx, c.cluster, node, cluster.AgentClient.Kill, &agentv1.KillRequest{Id: string(id), Reason: cluster.KillReason})
 	c.cluster.Nodes.UpdateLoad(node, resp.GetLoad())
-	return wire.FromNode(node, err)
+	return err
 }

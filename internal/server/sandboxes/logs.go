@@ -26,16 +26,10 @@ func (c *Manager) Logs(ctx context.Context, id types.SandboxID, start time.Time,
 	if err != nil {
 		return nil, err
 	}
-	agent, err := c.cluster.Agent(box.NodeID)
-	if err != nil {
-		return nil, err
-	}
-	ctx, cancel := context.WithTimeout(ctx, c.cluster.Limits.CallDeadline)
-	defer cancel()
-	resp, err := agent.Logs(ctx, &agentv1.LogsRequest{
+	resp, err := cluster.Call(ctx, c.cluster, box.NodeID, cluster.AgentClient.Logs, &agentv1.LogsRequest{
 		Id: string(id), Start: wire.TimeToWire(start), Limit: int32(limit),
 	})
-	if err = wire.FromNode(box.NodeID, err); errors.Is(err, errdefs.ErrNotFound) {
+	if errors.Is(err, errdefs.ErrNotFound) {
 		return nil, cluster.NotFound(id)
 	}
 	if err != nil {

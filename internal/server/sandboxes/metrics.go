@@ -36,14 +36,7 @@ func (c *Manager) Metrics(ctx context.Context, id types.SandboxID, start, end ti
 	if err != nil {
 		return nil, err
 	}
-	agent, err := c.cluster.Agent(box.NodeID)
-	if err != nil {
-		return nil, err
-	}
-	ctx, cancel := context.WithTimeout(ctx, c.cluster.Limits.CallDeadline)
-	defer cancel()
-	resp, err := agent.Metrics(ctx, &agentv1.MetricsRequest{Id: string(id), Start: wire.TimeToWire(start), End: wire.TimeToWire(end)})
-	err = wire.FromNode(box.NodeID, err)
+	resp, err := cluster.Call(ctx, c.cluster, box.NodeID, cluster.AgentClient.Metrics, &agentv1.MetricsRequest{Id: string(id), Start: wire.TimeToWire(start), End: wire.TimeToWire(end)})
 	switch {
 	case errors.Is(err, errdefs.ErrNotFound):
 		return nil, cluster.NotFound(id)

@@ -78,7 +78,7 @@ func (c *Manager) rebootNow(ctx context.Context, h cluster.Handle, size types.Re
 	}
 	ctx, cancel := context.WithTimeout(ctx, resizeSteps*h.Sandbox.Resources.SaveTimeout(c.cluster.Limits.CreateDeadline))
 	defer cancel()
-	permitted, release, err := c.cluster.LockForResume(ctx, &h)
+	release, err := c.cluster.LockForResume(ctx, &h)
 	if err != nil {
 		return types.Sandbox{}, err
 	}
@@ -91,6 +91,6 @@ func (c *Manager) rebootNow(ctx context.Context, h cluster.Handle, size types.Re
 		return types.Sandbox{}, err
 	}
 	return c.replaceGuest(ctx, &h, size, fmt.Sprintf("%s sandbox %s", verb, id), func(ctx context.Context) (guestResponse, error) {
-		return h.Agent.Resize(ctx, &agentv1.ResizeRequest{Id: string(id), Resources: wire.ResourcesToWire(size), Permitted: permitted})
+		return h.Agent.Resize(ctx, &agentv1.ResizeRequest{Id: string(id), Resources: wire.ResourcesToWire(size), Permitted: true})
 	})
 }

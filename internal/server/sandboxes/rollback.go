@@ -42,13 +42,13 @@ func (c *Manager) rollBackNow(ctx context.Context, h cluster.Handle, snapshot, c
 	id := h.Sandbox.ID
 	ctx, cancel := context.WithTimeout(ctx, h.Sandbox.Resources.SaveTimeout(c.cluster.Limits.CreateDeadline))
 	defer cancel()
-	permitted, release, err := c.cluster.LockForResume(ctx, &h)
+	release, err := c.cluster.LockForResume(ctx, &h)
 	if err != nil {
 		return types.Sandbox{}, err
 	}
 	defer release()
 	return c.replaceGuest(ctx, &h, h.Sandbox.Resources, fmt.Sprintf("roll sandbox %s back to %s", id, snapshot), func(ctx context.Context) (guestResponse, error) {
-		return h.Agent.Rollback(ctx, &agentv1.RollbackRequest{Id: string(id), CheckpointId: checkpoint, Permitted: permitted})
+		return h.Agent.Rollback(ctx, &agentv1.RollbackRequest{Id: string(id), CheckpointId: checkpoint, Permitted: true})
 	})
 }
 

@@ -14,7 +14,6 @@ import (
 
 	"github.com/cloister-dev/cloister/internal/core/types"
 	agentv1 "github.com/cloister-dev/cloister/internal/rpc/gen/agent/v1"
-	"github.com/cloister-dev/cloister/internal/rpc/wire"
 	"github.com/cloister-dev/cloister/internal/server/cluster"
 	"github.com/cloister-dev/cloister/internal/server/templates"
 )
@@ -154,14 +153,8 @@ func (c *Checkpoints) discardAll(ctx context.Context, source types.NodeID, id st
 }
 
 func (c *Checkpoints) remove(ctx context.Context, node types.NodeID, id string) error {
-	agent, err := c.cluster.Agent(node)
-	if err != nil {
+	if _, err := cluster.Call(ctx, c.cluster, node, cluster.AgentClient.RemoveCheckpoint, &agentv1.RemoveCheckpointRequest{CheckpointId: id}); err != nil {
 		return err
-	}
-	ctx, cancel := context.WithTimeout(ctx, c.cluster.Limits.CallDeadline)
-	defer cancel()
-	if _, err := agent.RemoveCheckpoint(ctx, &agentv1.RemoveCheckpointRequest{CheckpointId: id}); err != nil {
-		return wire.FromNode(node, err)
 	}
 	c.cluster.Images.Set(node, id, false)
 	return nil
