@@ -293,6 +293,39 @@ func TestResumeKeepsItsQuotaWhileItWaitsForRoom(t *testing.T) {
 	})
 }
 
+// Each worker replaces its sandbox immediately, so the node never has free capacity for more than one small sandbox.
+func TestLargeResumeGoesBeforeSmallCreates(t *testing.T) {
+	t.Parallel()
+	for name, tc := range map[string]struct {
+		options []option
+		project types.Project
+		wait    string
+		surplus int
+	}{
+		"default wait": {}, "create-wait": {wait: "1m"}, "another project with a queue": {project: "other", surplus: 1},
+		"volume": {options: []option{withVolume}}, "volume and create-wait": {options: []option{withVolume}, wait: "1m"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			withRoom(t, 1, 3, func(w *world) {
+				id := w.start(append(tc.options, withTripleSize)...)
+				w.check(w.pause(id))
+				ctx, stop := context.WithCancel(types.InProject(w.t.Context(), tc.project))
+				defer stop()
+				for range 3 + tc.surplus {
+					w.requests.Go(func() {
+						for ctx.Err() == nil {
+							_ = w.trial(ctx, waitingRequest(tc.wait), func() { servertest.Sleep(5 * time.Second) })
+						}
+					})
+					w.pass(2 * time.Second)
+				}
+				w.check(w.resume(id))
+			})
+		})
+	}
+}
+
 func TestResumeWithoutCreateWait(t *testing.T) {
 	t.Parallel()
 	withRoom(t, 1, 1, func(w *world) {

@@ -30,6 +30,8 @@ type Controller struct {
 	cluster   *cluster.Cluster
 	templates *templates.Manager
 	volumes   *volumes.Manager
+	// resumes counts the resumes in the queue.
+	resumes atomic.Int64
 }
 
 // New returns a Controller.
@@ -61,7 +63,7 @@ type Create struct {
 
 // AdmitCreate calls attempt until it is not refused, or the wait is over.
 func (c *Controller) AdmitCreate(ctx context.Context, r Create, attempt Attempt) (types.Sandbox, error) {
-	if r.Wait.Limit == 0 || r.Wait.Default {
+	if !c.QueuesFirst(r.Wait) || r.Wait.Default && (!c.hasQuota(r.Quota) || !c.hasSuitableNode(r.Needs)) {
 		box, err := c.newTicket().run(attempt)
 		if r.Wait.Limit == 0 || !LacksCapacity(err) || !c.hasSuitableNode(r.Needs) {
 			return box, err
@@ -69,6 +71,17 @@ func (c *Controller) AdmitCreate(ctx context.Context, r Create, attempt Attempt)
 	}
 	r.OnQueue()
 	return c.enqueue(ctx, &waiter{rank: waitqueue.Create, wait: r.Wait, quota: r.Quota, needs: *r.Needs, uses: string(r.Template)}, attempt)
+}
+
+// QueuesFirst reports whether a create or a fork may enter the queue before its first attempt. With the default wait, it does so only
+// while resumes are waiting, because it would otherwise take the capacity that is freed for them.
+func (c *Controller) QueuesFirst(w Wait) bool {
+	return w.Limit > 0 && (!w.Default || c.resumes.Load() > 0)
+}
+
+func (c *Controller) hasQuota(r quota.Request) bool {
+	now, _ := c.cluster.Quotas.Fits(r)
+	return now
 }
 
 // hasSuitableNode reports whether a node would accept a request if it had fewer sandboxes.
@@ -94,7 +107,7 @@ func (f *Forks) Remaining() time.Duration { return max(f.Wait.Limit-time.Since(f
 // AdmitFork is AdmitCreate for one fork, which prefers the node of its source. A drain of that node ends the wait, because the drain cannot
 // finish while the node has the forks' checkpoint.
 func (c *Controller) AdmitFork(ctx context.Context, f *Forks, attempt Attempt) (types.Sandbox, error) {
-	if f.Remaining() == 0 || f.Wait.Default {
+	if f.Remaining() == 0 || !c.QueuesFirst(f.Wait) || f.Wait.Default && !c.hasQuota(f.Quota) {
 		if box, err := c.newTicket().run(attempt); f.Remaining() == 0 || !LacksCapacity(err) {
 			return box, err
 		}
@@ -138,8 +151,10 @@ func (c *Controller) AdmitResume(ctx context.Context, r Resume, attempt Attempt)
 		return box, err
 	}
 	id, from, needs := r.Sandbox.ID, r.Sandbox.NodeID, c.ResumeNeeds(ctx, r)
+	c.resumes.Add(1)
+	defer c.resumes.Add(-1)
 	return c.enqueue(ctx, &waiter{
-		rank: waitqueue.Resume, wait: wait, quota: quotaOf(r.Sandbox, needs.Resources), needs: needs, uses: string(id),
+		rank: waitqueue.Resume, wait: wait, quota: quotaOf(r.Sandbox, needs.Resources), needs: needs, uses: string(id), holds: needs.Only,
 		prefer: func() types.NodeID {
 			if now, _ := c.cluster.Index.Get(id); now.NodeID != from { // a drain has moved it, with its volumes
 				return now.NodeID
@@ -175,8 +190,8 @@ const defaultWait = 30 * time.Second
 // Wait is how long a request may wait. The zero value allows one attempt.
 type Wait struct {
 	Limit time.Duration
-	// Default means that neither the request nor its project has a create-wait. Such a request enters the queue only when the nodes are
-	// full, and a full quota refuses it immediately, as on E2B.
+	// Default means that neither the request nor its project has a create-wait. A full quota then refuses a create or a fork
+	// immediately, as on E2B.
 	Default bool
 }
 

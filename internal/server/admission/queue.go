@@ -28,6 +28,8 @@ type waiter struct {
 	needs scheduler.Request
 	// uses is the ID of the template or the paused sandbox that must not be deleted during the wait.
 	uses string
+	// holds is the only node that a resume can use, or "".
+	holds types.NodeID
 	// prefer, if set, returns the node to try first, or "".
 	prefer func() types.NodeID
 	// obsolete, if set, reports that the request should stop waiting.
@@ -44,7 +46,7 @@ func (c *Controller) enqueue(ctx context.Context, w *waiter, attempt Attempt) (t
 	t.Queued = true
 	defer t.Release()
 	position, full := c.cluster.Queue.Enter(waitqueue.Request{
-		Rank: w.rank, Project: w.quota.Project, Lane: c.laneOf(w), Size: w.quota.Size, Uses: w.uses, Obsolete: w.obsolete,
+		Rank: w.rank, Project: w.quota.Project, Lane: c.laneOf(w), Size: w.quota.Size, Uses: w.uses, Holds: w.holds, Obsolete: w.obsolete,
 		Try: func(held waitqueue.Held) waitqueue.Result { return w.reserve(t, held) },
 	})
 	if full != nil {

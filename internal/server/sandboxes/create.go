@@ -125,10 +125,10 @@ func (c *Manager) accept(ctx context.Context, req *CreateRequest) (admission.Wai
 	switch {
 	case err != nil, req.Seat != "" || req.Reserve != "": // a workshop shows the refusal to its participant
 		return admission.Wait{}, err
+	case c.admission.QueuesFirst(wait) && c.keys.isKnown(ctx, req.IdempotencyKey): // its sandbox may already use the capacity
+		return admission.Wait{}, nil
 	case wait.Default:
 		return wait, nil
-	case wait.Limit > 0 && c.keys.isKnown(ctx, req.IdempotencyKey): // its sandbox may already use the capacity
-		return admission.Wait{}, nil
 	}
 	return admission.Wait{Limit: min(wait.Limit, cmp.Or(req.MaxWait, wait.Limit))}, nil
 }

@@ -56,9 +56,10 @@ type project struct {
 	holder    *Place
 	holdUntil time.Time
 
-	// The state of one round: the next place to try, and why lanes are blocked.
+	// The state of one round: the next place to try, why lanes are blocked, and the nodes that its requests hold.
 	next    int
 	blocked map[Lane]Result
+	held    Held
 }
 
 // round is one pass over the queue.
@@ -75,7 +76,7 @@ type round struct {
 // admit admits the requests that fit, the highest rank first. It requires mu.
 func (q *Queue) admit(now time.Time) {
 	for _, p := range q.projects {
-		p.blocked = map[Lane]Result{}
+		p.blocked, p.held = map[Lane]Result{}, Held{}
 	}
 	r := round{now: now, first: map[string]*Place{}, held: map[string]bool{}, nodes: Held{}}
 	for r.rank = Interrupted; r.rank >= Create; r.rank-- {
@@ -150,11 +151,14 @@ func (r *round) try(p *project, w *Place) Result {
 	if r.now.Before(w.notBefore) {
 		return cmp.Or(w.lacks, NoCapacity)
 	}
-	result := w.request.Try(r.nodes)
+	result := w.request.Try(r.nodes.Except(p.held))
 	if result == NoNode { // such requests do not block each other, so each round would try them all
 		w.notBefore = r.now.Add(retryInterval)
 	}
 	if result == NoCapacity {
+		if node := w.request.Holds; node != "" {
+			p.held[node] = true
+		}
 		r.held[lane.Nodes] = p.holder == w && r.now.Before(p.holdUntil)
 		r.first[lane.Nodes] = cmp.Or(r.first[lane.Nodes], w)
 	}

@@ -65,6 +65,8 @@ type Request struct {
 	Size    types.Resources
 	// Uses is the ID of the template or the paused sandbox that it needs.
 	Uses string
+	// Holds, if set, is a node that the later requests of the project cannot use while this one lacks capacity.
+	Holds types.NodeID
 	// Try reserves room on a node that is not held. It must not block or call the queue.
 	Try func(Held) Result
 	// Obsolete, if set, ends the wait out of turn by returning true. It has the restrictions of Try.
