@@ -1,6 +1,7 @@
 package hosts_test
 
 import (
+	"encoding/json"
 	"strings"
 	"syscall"
 	"testing"
@@ -36,9 +37,9 @@ func openDataOf(t *testing.T, commit string) {
 	if _, err := c.PauseSandbox(t.Context(), paused.ID, "memory"); err != nil {
 		t.Fatal(err)
 	}
-	key, err := c.CreateKey(t.Context(), client.CreateKeyRequest{Name: "program"})
-	if err != nil {
-		t.Fatal(err)
+	var key client.CreatedKey
+	if out, code := d.CLI(t.Context(), "key", "create", "program", "-o", "json"); code != 0 || json.Unmarshal([]byte(out), &key) != nil {
+		t.Fatalf("key create: exit code %d: %s", code, out)
 	}
 	before, err := c.ListTemplates(t.Context())
 	if err != nil {
