@@ -128,8 +128,16 @@ func decide(h Host, to Binary) Step {
 		return Step{h, ActionNone}
 	case semver.Compare("v"+h.Version, "v"+to.Version) > 0:
 		h.Obstacle = "it runs a newer version, and downgrades are not supported"
+	case skipsOldestRelease("v"+h.Version, "v"+to.Version):
+		h.Obstacle = "a rolling upgrade starts from " + types.OldestRelease + ": upgrade to that first, or stop every daemon, replace every binary and start the servers first"
 	case h.Obstacle == "":
 		return Step{h, ActionUpgrade}
 	}
 	return Step{h, ActionSkip}
+}
+
+// skipsOldestRelease reports whether an upgraded server would refuse the hosts that still run the version from.
+func skipsOldestRelease(from, to string) bool {
+	oldest := semver.MajorMinor("v" + types.OldestRelease)
+	return semver.IsValid(from) && semver.Compare(semver.MajorMinor(from), oldest) < 0 && semver.Compare(semver.MajorMinor(to), oldest) > 0
 }

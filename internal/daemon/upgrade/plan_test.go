@@ -104,3 +104,14 @@ func TestAwaitQuorumReportsWhatItWaitsFor(t *testing.T) {
 		t.Errorf("messages %q, %v", told, err)
 	}
 }
+
+func TestPlanSkipsNoRelease(t *testing.T) {
+	for versions, want := range map[[2]string]Action{
+		{"0.5.0+abc", "0.7.0"}: ActionSkip, {"0.5.0", "0.6.1"}: ActionUpgrade, {"0.6.0+abc", "0.7.0+def"}: ActionUpgrade,
+	} {
+		got := Plan([]Host{{Role: types.RoleServer, Version: versions[0], Digest: "old"}}, Binary{Version: versions[1], Digest: "new"})[0]
+		if got.Action != want || (want == ActionSkip) != strings.Contains(got.Obstacle, "stop every daemon") {
+			t.Errorf("from %s to %s: %s %s, want %s", versions[0], versions[1], got.Action, got.Obstacle, want)
+		}
+	}
+}
