@@ -99,14 +99,6 @@ func (f *forwarder) forward(w http.ResponseWriter, r *http.Request, dest destina
 func (ex *exchange) rewrite(pr *httputil.ProxyRequest) {
 	out := pr.Out
 	out.URL = guestURL(ex.dest.target, pr.In.URL)
-	out.URL.RawQuery = ex.dest.agentAuth.resigned(out.URL.RawQuery)
-	if ex.dest.agentAuth.strip {
-		delete(out.Header, headerAccess)
-	}
-	if ex.dest.agentAuth.token != "" {
-		out.Header.Set(headerAccess, ex.dest.agentAuth.token)
-	}
-	out.Host = ex.dest.route.Ports.HostFor(ex.dest.port, pr.In.Host) // servers in guests check it
 	for name := range out.Header {
 		if strings.HasPrefix(name, "X-Forwarded-") {
 			delete(out.Header, name)
@@ -114,11 +106,8 @@ func (ex *exchange) rewrite(pr *httputil.ProxyRequest) {
 	}
 	delete(out.Header, "X-Real-Ip")
 	delete(out.Header, headerTraffic)
-	dropSessions(out.Header)
+	ex.dest.adapt(out)
 	pr.SetXForwarded()
-	if ex.dest.prefix != "" {
-		out.Header.Set("X-Forwarded-Prefix", ex.dest.prefix)
-	}
 	if ex.upload != nil || !mayUpgrade(ex.dest.port, out.Header.Get("Upgrade")) {
 		delete(out.Header, "Connection")
 		delete(out.Header, "Upgrade")
@@ -127,6 +116,22 @@ func (ex *exchange) rewrite(pr *httputil.ProxyRequest) {
 	if ex.upload != nil {
 		out.Body, out.GetBody = ex.upload, ex.upload.getBody
 		out.Trailer = pr.In.Trailer // the server fills it in when the body has been read
+	}
+}
+
+// adapt replaces the client's credentials and host name in a request with those for the guest, and adds the path prefix.
+func (d *destination) adapt(r *http.Request) {
+	r.URL.RawQuery = d.agentAuth.resigned(r.URL.RawQuery)
+	if d.agentAuth.strip {
+		delete(r.Header, headerAccess)
+	}
+	if d.agentAuth.token != "" {
+		r.Header.Set(headerAccess, d.agentAuth.token)
+	}
+	r.Host = d.route.Ports.HostFor(d.port, r.Host) // servers in guests check it
+	dropSessions(r.Header)
+	if d.prefix != "" {
+		r.Header.Set("X-Forwarded-Prefix", d.prefix)
 	}
 }
 

@@ -1,124 +1,119 @@
 package proxy
 
 import (
-	"bufio"
-	"bytes"
 	"context"
-	"errors"
 	"fmt"
-	"io"
-	"net"
 	"net/http"
+	"net/url"
 	"time"
+
+	"github.com/cloister-dev/cloister/internal/proxy/h1"
 )
 
-// bufferCommand adds the rest of a command's body to the output of compose. It reports false for a longer body, and for a slow client.
-func (t *transit) bufferCommand(buffer *bodyBuffer) (bool, error) {
+// bufferCommand reads the whole body of a command into t.command. It leaves that nil for a longer body and for a slow client, and then adds
+// what it has read to the output of compose.
+func (t *transit) bufferCommand(buffer *bodyBuffer) error {
 	c := t.client
 	if !buffer.fits(c.head.Length) {
-		return false, nil
+		return t.takeArrived()
 	}
 	if t.body.complete.Load() {
-		return true, nil
+		t.command = []byte{}
+		return nil
 	}
-	buf := buffers.Get()
+	c.stopWatch() // any byte that the watch has read belongs to the body
+	body, used, err := t.body.decode(make([]byte, 0, c.end-c.next), c.buf[c.next:c.end], appendPlain)
+	c.next += used
+	if err == nil && !t.body.complete.Load() {
+		body, err = t.readCommand(body, buffer)
+	}
+	switch {
+	case err != nil:
+	case t.body.complete.Load():
+		t.command = body
+		c.startWatch(t)
+	case t.body.chunked:
+		c.out = h1.AppendChunk(c.out, body)
+	default:
+		c.out = append(c.out, body...)
+	}
+	return err
+}
+
+// readCommand appends the client's data to body until that is complete or too long, or the client is slow.
+func (t *transit) readCommand(body []byte, buffer *bodyBuffer) ([]byte, error) {
+	c, buf := t.client, buffers.Get()
 	defer buffers.Put(buf)
-	for !t.body.complete.Load() {
-		if c.head.Length < 0 && !buffer.fits(int64(len(c.out))) || t.isCut() {
-			return false, nil
-		}
+	for !t.body.complete.Load() && buffer.fits(int64(len(body))) && !t.isCut() {
 		c.setDeadline(time.Now().Add(commandBodyWait))
 		n, err := c.conn.Read(t.readWindow(buf))
 		if n == 0 && err != nil {
-			return false, nil // the upload waits for a slow client, and reports one that has left
+			break // the upload waits for a slow client, and reports one that has left
 		}
 		var used int
-		if c.out, used, err = t.body.take(c.out, buf[:n]); err != nil {
-			return false, err
+		if body, used, err = t.body.decode(body, buf[:n], appendPlain); err != nil {
+			return nil, err
 		}
 		if used < n {
 			c.unread(buf[used:n])
 		}
 	}
-	c.startWatch(t)
-	return true, nil
+	return body, nil
 }
+
+func appendPlain(out, data []byte) []byte { return append(out, data...) }
 
 // exchangeCommand is exchange for a buffered command. It goes to the agent through net/http, which is fast compared with starting a process.
 func (t *transit) exchangeCommand(ctx context.Context) error {
-	r, err := http.ReadRequest(bufio.NewReader(bytes.NewReader(t.client.out)))
-	if err != nil {
-		return &uploadError{err}
-	}
-	body, err := io.ReadAll(r.Body)
-	if err != nil {
-		return &uploadError{err}
-	}
-	r.URL.Scheme, r.URL.Host, r.RequestURI = "http", guestAddr(t.dest.target), ""
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	conn := &responseConn{cancel: cancel}
-	if err := t.hold(&backend{Conn: conn}); err != nil {
+	if err := t.cancelOnCut(func(error) { cancel() }); err != nil {
 		return err
 	}
-	c := &command{forwarder: t.proxy.forwarder, owner: t, dest: t.dest, cutBy: t.cutBy, transport: t.conns.transport}
-	res, err := c.send(r.WithContext(ctx), body)
+	f := t.proxy.forwarder
+	c := &command{forwarder: f, owner: t, dest: t.dest, cutBy: t.cutBy, transport: t.conns.transport}
+	res, err := c.send(t.commandRequest().WithContext(ctx), t.command)
 	if t.wrote = !isUnsent(err); err != nil {
 		return err
 	}
-	if err := t.proxy.forwarder.readAhead(ctx, t.dest, res, resendable(r.Method, true, false)); err != nil {
+	if err := f.readAhead(ctx, t.dest, res, resendable(t.request.method, true, false)); err != nil {
 		return err
 	}
 	defer func() { _ = res.Body.Close() }()
-	conn.open(res)
-	return t.relay(ctx)
-}
-
-// responseConn encodes a response as a guest's connection would deliver it. It supports only Read and Close.
-type responseConn struct {
-	net.Conn
-	cancel  context.CancelFunc
-	pending bytes.Buffer
-	body    io.Reader
-	chunked bool
-	err     error // what follows pending
-}
-
-func (c *responseConn) open(res *http.Response) {
-	c.body, c.chunked = res.Body, res.ContentLength < 0
-	res.Header.Set("Connection", "close") // so that it is not pooled
-	if c.chunked {
-		res.Header.Set("Transfer-Encoding", "chunked")
+	if err := t.head.SetResponse(res); err != nil {
+		return fmt.Errorf("read response: %w", err)
 	}
-	c.pending.WriteString("HTTP/1.1 " + res.Status + "\r\n")
-	_ = res.Header.Write(&c.pending) // a buffer does not fail
-	c.pending.WriteString("\r\n")
-}
-
-// Read uses p as scratch space.
-func (c *responseConn) Read(p []byte) (int, error) {
-	for c.pending.Len() == 0 {
-		if c.err != nil {
-			return 0, c.err
-		}
-		n, err := c.body.Read(p)
-		if !c.chunked {
-			return n, err
-		}
-		if c.err = err; n > 0 {
-			_, _ = fmt.Fprintf(&c.pending, "%x\r\n", n)
-			c.pending.Write(p[:n])
-			c.pending.WriteString("\r\n")
-		}
-		if errors.Is(err, io.EOF) {
-			c.pending.WriteString("0\r\n\r\n")
-		}
+	t.dest.filterFields(t.head.Fields)
+	by := t.framing()
+	s := stream{t: t, from: res.Body, out: t.startResponse(by), chunked: t.client.head.Minor > 0}
+	if by == framingChunks {
+		err = s.pass(ctx)
+	} else if err = s.flush(); err == nil && by == framingLength {
+		err = t.copyLength(res.Body, t.head.Length)
 	}
-	return c.pending.Read(p)
-}
-
-// Close aborts the call.
-func (c *responseConn) Close() error {
-	c.cancel()
+	if t.outcome.status = t.head.Status; err != nil {
+		t.abort(by)
+	}
 	return nil
+}
+
+// commandRequest is compose for net/http.
+func (t *transit) commandRequest() *http.Request {
+	h, dest := &t.client.head, &t.dest
+	r := &http.Request{
+		Method: t.request.method, URL: guestURL(dest.target, &url.URL{RawQuery: t.request.query}), Host: t.request.host,
+		Header: make(http.Header, len(h.Fields)),
+	}
+	for i := range h.Fields {
+		if f := &h.Fields[i]; !f.Hop && !proxyField(f.Name) {
+			r.Header.Add(string(f.Name), string(f.Value))
+		}
+	}
+	dest.adapt(r)
+	if t.request.client.IsValid() {
+		r.Header.Set("X-Forwarded-For", t.request.client.String())
+	}
+	r.Header.Set("X-Forwarded-Host", t.request.host)
+	r.Header.Set("X-Forwarded-Proto", t.client.scheme())
+	return r
 }

@@ -120,8 +120,8 @@ func escape(s []byte) bool {
 	return high && low
 }
 
-// compose writes the guest's request into the write buffer: the head, and the part of the body that has arrived.
-func (t *transit) compose() error {
+// compose writes the head of the guest's request into the write buffer.
+func (t *transit) compose() {
 	c := t.client
 	h := &c.head
 	out := append(c.out[:0], t.request.method...)
@@ -153,21 +153,28 @@ func (t *transit) compose() error {
 		out = append(t.request.client.AppendTo(append(out, "X-Forwarded-For: "...)), "\r\n"...)
 	}
 	out = h1.AppendField(out, "X-Forwarded-Host", t.request.host)
-	if c.secure {
-		out = append(out, "X-Forwarded-Proto: https\r\n"...)
-	} else {
-		out = append(out, "X-Forwarded-Proto: http\r\n"...)
-	}
+	out = h1.AppendField(out, "X-Forwarded-Proto", c.scheme())
 	if t.dest.prefix != "" {
 		out = h1.AppendField(out, "X-Forwarded-Prefix", t.dest.prefix)
 	}
-	out = append(t.appendFraming(out), "\r\n"...)
-	c.out = out
+	c.out = append(t.appendFraming(out), "\r\n"...)
+}
+
+func (c *clientConn) scheme() string {
+	if c.secure {
+		return "https"
+	}
+	return "http"
+}
+
+// takeArrived adds the part of the body that has arrived to the output of compose.
+func (t *transit) takeArrived() error {
+	c := t.client
 	if t.body.complete.Load() {
 		return nil
 	}
 	c.stopWatch() // any byte that the watch has read belongs to the body
-	out, used, err := t.body.take(out, c.buf[c.next:c.end])
+	out, used, err := t.body.take(c.out, c.buf[c.next:c.end])
 	c.next += used
 	c.out = out
 	if t.body.complete.Load() {

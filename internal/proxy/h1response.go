@@ -188,12 +188,8 @@ func (t *transit) framing() framing {
 
 // forwardResponse forwards a final response.
 func (t *transit) forwardResponse(ctx context.Context) error {
-	t.expect.end()
-	c := t.client
 	by := t.framing()
-	// While the upload is incomplete, the start of the next request is unknown.
-	t.keep = t.mayKeep() && t.body.complete.Load() && (c.head.Minor > 0 || by <= framingLength)
-	out := t.appendHead(c.out[:0], by)
+	out := t.startResponse(by)
 	var err error
 	switch by {
 	case framingNone:
@@ -202,7 +198,7 @@ func (t *transit) forwardResponse(ctx context.Context) error {
 	case framingLength:
 		err = t.passLength(out)
 	case framingChunks, framingEnd:
-		s := stream{t: t, out: out, coded: by == framingChunks, chunked: c.head.Minor > 0}
+		s := stream{t: t, from: t.backend, out: out, coded: by == framingChunks, chunked: t.client.head.Minor > 0}
 		if err := s.frame(t.in[t.from:t.to]); err != nil {
 			return err
 		}
@@ -218,6 +214,14 @@ func (t *transit) forwardResponse(ctx context.Context) error {
 		t.release()
 	}
 	return nil
+}
+
+// startResponse decides whether the client's connection stays open, and returns the head of the final response.
+func (t *transit) startResponse(by framing) []byte {
+	t.expect.end()
+	// While the upload is incomplete, the start of the next request is unknown.
+	t.keep = t.mayKeep() && t.body.complete.Load() && (t.client.head.Minor > 0 || by <= framingLength)
+	return t.appendHead(t.client.out[:0], by)
 }
 
 // releaseEarly returns the guest's connection to the pool before a fully buffered response is written to the client. The client's next
@@ -288,14 +292,14 @@ func (t *transit) passLength(out []byte) error {
 		}
 		return nil
 	}
-	return t.copyLength(left)
+	return t.copyLength(t.backend, left)
 }
 
-func (t *transit) copyLength(left int64) error {
+func (t *transit) copyLength(from io.Reader, left int64) error {
 	buf := buffers.Get()
 	defer buffers.Put(buf)
 	for left > 0 {
-		n, err := t.backend.Read(buf[:min(left, int64(len(buf)))])
+		n, err := from.Read(buf[:min(left, int64(len(buf)))])
 		t.conns.activity.touch()
 		if n == 0 && err != nil {
 			return err
@@ -311,6 +315,7 @@ func (t *transit) copyLength(left int64) error {
 // stream forwards a chunked or close-delimited body without buffering.
 type stream struct {
 	t       *transit
+	from    io.Reader
 	chunks  h1.Chunks
 	coded   bool // the guest sends chunks
 	chunked bool // the client gets chunks
@@ -365,7 +370,7 @@ func (s *stream) pass(ctx context.Context) error {
 		if err := s.flush(); err != nil || s.done {
 			return err
 		}
-		n, err := t.backend.Read(in)
+		n, err := s.from.Read(in)
 		t.conns.activity.touch()
 		if n == 0 && err != nil {
 			return s.end(ctx, err)
@@ -389,13 +394,13 @@ func (s *stream) flush() error {
 	return err
 }
 
-// end treats EOF as the end of a close-delimited body, unless the sandbox has stopped.
+// end treats EOF as the end of a close-delimited body, unless the sandbox has stopped. For a command, net/http detects a truncation.
 func (s *stream) end(ctx context.Context, err error) error {
 	t := s.t
 	if s.coded || !errors.Is(err, io.EOF) {
 		return err
 	}
-	if t.proxy.forwarder.hasEnded(context.WithoutCancel(ctx), t.dest) {
+	if t.command == nil && t.proxy.forwarder.hasEnded(context.WithoutCancel(ctx), t.dest) {
 		return errSandboxEnded
 	}
 	if !s.chunked {

@@ -21,6 +21,7 @@ type transit struct {
 	request head
 	body    requestBody
 	conns   conns
+	command []byte // the whole body of a command, otherwise nil
 
 	in      []byte  // the guest's data; [from, to) is not consumed yet
 	from    int     // see in
@@ -35,7 +36,7 @@ type transit struct {
 
 	mu      sync.Mutex
 	backend *backend
-	dialing context.CancelCauseFunc
+	cancel  context.CancelCauseFunc
 	why     error // of the first cut
 }
 
@@ -84,21 +85,20 @@ func (t *transit) forward(ctx context.Context) *failure {
 		}
 	}()
 	defer t.drop()
-	if err := t.compose(); err != nil {
-		return badRequest(err)
-	}
 	defer f.countCommand(&t.dest, &t.client.head)()
-	buffered := isCommand(&t.dest, t.request.method, &t.client.head)
-	if buffered {
+	var err error
+	if t.compose(); isCommand(&t.dest, t.request.method, &t.client.head) {
 		buffer := f.newBodyBuffer(&t.dest)
 		defer buffer.release()
-		var err error
-		if buffered, err = t.bufferCommand(buffer); err != nil {
-			return badRequest(err)
-		}
+		err = t.bufferCommand(buffer)
+	} else {
+		err = t.takeArrived()
+	}
+	if err != nil {
+		return badRequest(err)
 	}
 	for {
-		err := t.exchange(ctx, buffered)
+		err := t.exchange(ctx)
 		if err == nil {
 			return nil
 		}
@@ -156,8 +156,8 @@ func endOf(err error) error {
 }
 
 // exchange sends the request and relays the response. An error means that no response has been started.
-func (t *transit) exchange(ctx context.Context, command bool) error {
-	if command {
+func (t *transit) exchange(ctx context.Context) error {
+	if t.command != nil {
 		return t.exchangeCommand(ctx)
 	}
 	if err := t.connect(ctx, true); err != nil {
@@ -218,12 +218,8 @@ func (t *transit) connect(ctx context.Context, pooled bool) error {
 	t.reused = false
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	t.mu.Lock()
-	t.dialing = cancel
-	why := t.why
-	t.mu.Unlock()
-	if why != nil {
-		return why
+	if err := t.cancelOnCut(cancel); err != nil {
+		return err
 	}
 	conn, err := t.proxy.forwarder.guests.connect(ctx, t.dest.route, t.dest.port)
 	if err != nil {
@@ -232,10 +228,18 @@ func (t *transit) connect(ctx context.Context, pooled bool) error {
 	return t.hold(newBackend(conn))
 }
 
+// cancelOnCut makes cut cancel a dial or a command. It returns why the request was aborted, if that has already happened.
+func (t *transit) cancelOnCut(cancel context.CancelCauseFunc) error {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.cancel = cancel
+	return t.why
+}
+
 func (t *transit) hold(b *backend) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.dialing = nil
+	t.cancel = nil
 	if t.why != nil {
 		_ = b.Close()
 		return t.why
@@ -278,8 +282,8 @@ func (t *transit) cut(why error) {
 		return
 	}
 	t.why = why
-	if t.dialing != nil {
-		t.dialing(why)
+	if t.cancel != nil {
+		t.cancel(why)
 	}
 	if t.backend != nil {
 		_ = t.backend.Close() // under the lock, before another request can reuse it; Close does not block

@@ -44,6 +44,15 @@ func (in *requestBody) open(h *h1.Head) {
 
 // take appends the body data in buf to out, in the guest's framing, and returns the number of bytes consumed.
 func (in *requestBody) take(out, buf []byte) ([]byte, int, error) {
+	out, used, err := in.decode(out, buf, h1.AppendChunk)
+	if in.chunked && in.complete.Load() {
+		out = h1.AppendEnd(out, in.chunks.Trailer())
+	}
+	return out, used, err
+}
+
+// decode is take without the end of a chunked body. appendChunk appends the data of each chunk. Preconditions: the body is not complete.
+func (in *requestBody) decode(out, buf []byte, appendChunk func(out, data []byte) []byte) ([]byte, int, error) {
 	if !in.chunked {
 		n := int(min(in.left, int64(len(buf))))
 		in.metrics.received(n)
@@ -63,11 +72,9 @@ func (in *requestBody) take(out, buf []byte) ([]byte, int, error) {
 			break
 		}
 		in.metrics.received(len(data))
-		out = h1.AppendChunk(out, data)
+		out = appendChunk(out, data)
 	}
-	if in.chunks.Done() && !in.complete.Swap(true) {
-		out = h1.AppendEnd(out, in.chunks.Trailer())
-	}
+	in.complete.Store(in.chunks.Done())
 	return out, used, nil
 }
 

@@ -38,9 +38,6 @@ func (t *transit) readAhead(ctx context.Context) error {
 	if t.framing() != framingLength || t.head.Length <= int64(t.to-t.from) {
 		return nil
 	}
-	if _, command := t.backend.Conn.(*responseConn); command { // exchangeCommand has read ahead
-		return nil
-	}
 	f := t.proxy.forwarder
 	until, ok := f.readAheadUntil(&t.dest, t.head.Length, resendable(t.request.method, true, t.body.pumping()))
 	if !ok {

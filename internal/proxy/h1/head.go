@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"net/http"
+	"strings"
 )
 
 // ErrIncomplete means that the buffer does not contain a complete head yet.
@@ -103,6 +104,36 @@ func (h *Head) ParseResponse(buf []byte) (int, error) {
 		return 0, err
 	}
 	return n + used, h.checkResponse()
+}
+
+// SetResponse replaces the head with that of a final response from net/http. It rejects the same fields as ParseResponse.
+func (h *Head) SetResponse(res *http.Response) error {
+	h.reset(true)
+	_, reason, _ := strings.Cut(res.Status, " ")
+	if h.Status, h.Reason = res.StatusCode, []byte(reason); h.Status < http.StatusOK || !all(h.Reason, classValue) {
+		return reject(http.StatusBadGateway, "status %.80q: expected a final status", res.Status)
+	}
+	for name, values := range res.Header {
+		for _, value := range values {
+			if err := h.add([]byte(name), []byte(value)); err != nil {
+				return err
+			}
+		}
+	}
+	h.markNamed()
+	h.Length, h.Chunked = res.ContentLength, res.ContentLength < 0
+	return nil
+}
+
+// add validates a field of SetResponse and appends it.
+func (h *Head) add(name, value []byte) error {
+	f := Field{Name: name, Value: value}
+	if len(h.Fields) == MaxFields || !all(name, classToken) || !all(value, classValue) {
+		return reject(http.StatusBadGateway, "header %.80q: an invalid field, or more than %d", name, MaxFields)
+	}
+	err := h.inspect(&f)
+	h.Fields = append(h.Fields, f)
+	return err
 }
 
 func (h *Head) reset(answer bool) {

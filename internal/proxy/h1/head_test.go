@@ -242,3 +242,26 @@ func FuzzAnswer(f *testing.F) {
 		}
 	})
 }
+
+func TestSetResponse(t *testing.T) {
+	var h Head
+	res := &http.Response{Status: "200 Fine", StatusCode: http.StatusOK, ContentLength: -1, Header: http.Header{
+		"Connection": {"X-Private"}, "X-Private": {"1"}, "Keep-Alive": {"timeout=5"}, "Content-Length": {"7"}, "Date": {"today"},
+	}}
+	if err := h.SetResponse(res); err != nil || !h.Chunked || h.Length != -1 || !h.HasDate || string(h.Reason) != "Fine" {
+		t.Errorf("head %+v, %v", h, err)
+	}
+	if got := string(AppendFields(nil, h.Fields)); got != "Date: today\r\n" {
+		t.Errorf("forwards %q; want only the date", got)
+	}
+	for name, bad := range map[string]http.Response{
+		"upgrade": {Status: "101 Switching Protocols", StatusCode: http.StatusSwitchingProtocols},
+		"reason":  {Status: "200 a\rb", StatusCode: http.StatusOK},
+		"name":    {StatusCode: http.StatusOK, Header: http.Header{"Content-Length ": {"1"}}},
+		"value":   {StatusCode: http.StatusOK, Header: http.Header{"A": {"b\r\nc: d"}}},
+	} {
+		if h.SetResponse(&bad) == nil {
+			t.Errorf("accepted an invalid %s", name)
+		}
+	}
+}
