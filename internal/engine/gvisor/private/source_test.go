@@ -208,6 +208,10 @@ func (s *sources) compareField(call *ast.CallExpr) (problem string, ok bool) {
 	return s.compare(name, ours, args[2]), true
 }
 
+// maxPrivateNames caps the fields and symbols that this package reaches, because any gVisor update can break each of them. Lower it when you
+// remove one. Before you raise it, look for an exported way.
+const maxPrivateNames = 236
+
 func TestMatchesGVisor(t *testing.T) {
 	s := loadSources(t)
 	ours := func(name string) types.Type { return s.checked[self].Scope().Lookup(name).Type() }
@@ -234,6 +238,9 @@ func TestMatchesGVisor(t *testing.T) {
 	}
 	if fields != len(members) || symbols == 0 {
 		t.Errorf("checked %d of %d fields, and %d symbols", fields, len(members), symbols)
+	}
+	if fields+symbols > maxPrivateNames {
+		t.Errorf("the engine reaches %d private names of gVisor; want at most %d", fields+symbols, maxPrivateNames)
 	}
 	for theirs, wrong := range map[string]string{
 		"pkg/sentry/mm.(*pmaSet).Missing":     "ClearPMAs",
