@@ -1,18 +1,17 @@
 package bench
 
 import (
-	"bufio"
-	"bytes"
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"os"
 	"path/filepath"
 	"runtime"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
+	"github.com/prometheus/procfs"
 	"golang.org/x/sys/unix"
 )
 
@@ -37,24 +36,17 @@ func readEnvironment(version string) Environment {
 	if unix.Sysinfo(&info) == nil {
 		e.Memory = int64(info.Totalram) * int64(info.Unit) //nolint:gosec // no host has 2^63 bytes
 	}
-	e.CPU = cpuModel(e.CPU)
-	if text, err := os.ReadFile("/proc/loadavg"); err == nil {
-		e.Load = strings.Join(strings.Fields(string(text))[:3], " ")
+	proc, err := procfs.NewDefaultFS()
+	if err != nil {
+		return e
+	}
+	if cpus, _ := proc.CPUInfo(); len(cpus) > 0 {
+		e.CPU = cmp.Or(cpus[0].ModelName, e.CPU)
+	}
+	if load, err := proc.LoadAvg(); err == nil {
+		e.Load = fmt.Sprintf("%.2f %.2f %.2f", load.Load1, load.Load5, load.Load15)
 	}
 	return e
-}
-
-func cpuModel(unknown string) string {
-	text, err := os.ReadFile("/proc/cpuinfo")
-	if err != nil {
-		return unknown
-	}
-	for sc := bufio.NewScanner(bytes.NewReader(text)); sc.Scan(); {
-		if k, v, ok := strings.Cut(sc.Text(), ":"); ok && strings.TrimSpace(k) == "model name" {
-			return strings.TrimSpace(v)
-		}
-	}
-	return unknown
 }
 
 // processGroup lists the host processes of one sandbox.
@@ -64,8 +56,9 @@ type processGroup []int
 func (g processGroup) pss() int64 {
 	var sum int64
 	for i, pid := range g {
-		if !slices.ContainsFunc(g[:i], func(counted int) bool { return shareMemory(counted, pid) }) {
-			sum += procField(pid, "smaps_rollup", "Pss:")
+		if p, err := procfs.NewProc(pid); err == nil && !slices.ContainsFunc(g[:i], func(counted int) bool { return shareMemory(counted, pid) }) {
+			memory, _ := p.ProcSMapsRollup()
+			sum += int64(memory.Pss)
 		}
 	}
 	return sum
@@ -81,65 +74,43 @@ func shareMemory(a, b int) bool {
 
 // cpuTime returns the CPU time of the group's threads, with nanosecond resolution.
 func (g processGroup) cpuTime() time.Duration {
-	var sum int64
+	var sum uint64
 	for _, pid := range g {
-		threads, err := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/schedstat", pid))
-		if err != nil {
-			continue
-		}
-		for _, name := range threads {
-			text, err := os.ReadFile(name) //nolint:gosec // a file in /proc
-			if fields := strings.Fields(string(text)); err == nil && len(fields) > 0 {
-				n, _ := strconv.ParseInt(fields[0], 10, 64) // the kernel writes numbers
-				sum += n
-			}
+		threads, _ := procfs.AllThreads(pid) // none if it has exited
+		for _, thread := range threads {
+			stat, _ := thread.Schedstat() // likewise
+			sum += stat.RunningNanoseconds
 		}
 	}
 	return time.Duration(sum)
 }
 
-// procField returns a "Name: N kB" field of a /proc file in bytes, or 0.
-func procField(pid int, file, name string) int64 {
-	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/%s", pid, file))
+// daemonMemory is the resident memory of the daemon in bytes, or 0.
+func (b *bench) daemonMemory() int64 {
+	p, err := procfs.NewProc(b.DaemonPID)
 	if err != nil {
 		return 0
 	}
-	for line := range strings.Lines(string(text)) {
-		if rest, ok := strings.CutPrefix(line, name); ok {
-			n, _ := strconv.ParseInt(strings.TrimSuffix(strings.TrimSpace(rest), " kB"), 10, 64) // the kernel writes numbers
-			return n << 10
-		}
-	}
-	return 0
-}
-
-// daemonMemory is the resident memory of the daemon in bytes, or 0.
-func (b *bench) daemonMemory() int64 {
-	if b.DaemonPID == 0 {
-		return 0
-	}
-	return procField(b.DaemonPID, "status", "VmRSS:")
+	status, _ := p.NewStatus() // empty if it has exited
+	return int64(status.VmRSS)
 }
 
 // sandboxProcesses returns the processes of each sandbox of a data directory: the sentry, whose command line contains the directory and the
 // sandbox ID, and its descendants.
 func sandboxProcesses(dataDir string) (map[string]processGroup, error) {
-	dirs, err := filepath.Glob("/proc/[0-9]*")
+	all, err := procfs.AllProcs()
 	if err != nil {
 		return nil, err
 	}
 	children := map[int][]int{}
 	roots := recordedGuests(dataDir)
-	for _, dir := range dirs {
-		pid, err := strconv.Atoi(filepath.Base(dir))
-		if err != nil {
-			continue
+	for _, p := range all {
+		if stat, err := p.Stat(); err == nil {
+			children[stat.PPID] = append(children[stat.PPID], p.PID)
 		}
-		if parent := procParent(pid); parent > 0 {
-			children[parent] = append(children[parent], pid)
-		}
-		if id := sentryOf(pid, dataDir); id != "" {
-			roots[pid] = id
+		args, _ := p.CmdLine() // empty if it has exited
+		if len(args) > 0 && filepath.Base(args[0]) == "runsc-sandbox" && strings.Contains(strings.Join(args, " "), filepath.Clean(dataDir)+"/node/") {
+			roots[p.PID] = args[len(args)-1] // the engine passes the ID last
 		}
 	}
 	out := map[string]processGroup{}
@@ -172,30 +143,4 @@ func descendants(pid int, children map[int][]int) []int {
 		all = append(all, descendants(c, children)...)
 	}
 	return all
-}
-
-func procParent(pid int) int {
-	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
-	if err != nil {
-		return 0
-	}
-	fields := strings.Fields(string(text[bytes.LastIndexByte(text, ')')+1:]))
-	if len(fields) < 2 {
-		return 0
-	}
-	ppid, _ := strconv.Atoi(fields[1]) // the kernel writes a number
-	return ppid
-}
-
-// sentryOf returns the ID of the sandbox whose sentry is pid, or "".
-func sentryOf(pid int, dataDir string) string {
-	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", pid))
-	if err != nil {
-		return ""
-	}
-	args := strings.Split(strings.TrimRight(string(text), "\x00"), "\x00")
-	if filepath.Base(args[0]) != "runsc-sandbox" || !strings.Contains(string(text), filepath.Clean(dataDir)+"/node/") {
-		return ""
-	}
-	return args[len(args)-1] // the engine passes the ID last
 }

@@ -11,6 +11,7 @@ import (
 	"strings"
 	"syscall"
 
+	"github.com/prometheus/procfs"
 	"golang.org/x/sys/unix"
 
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/pauth"
@@ -145,8 +146,12 @@ var neededCapabilities = []struct {
 }
 
 func checkPrivileges(context.Context, Settings) []Finding {
-	effective, known := parseCapabilities(parseStatus(readFile("/proc/self/status"))["CapEff"])
-	return []Finding{evalPrivileges(os.Geteuid(), effective, known)}
+	var status procfs.ProcStatus
+	self, err := procfs.Self()
+	if err == nil {
+		status, err = self.NewStatus()
+	}
+	return []Finding{evalPrivileges(os.Geteuid(), status.CapEff, err == nil)}
 }
 
 func evalPrivileges(uid int, effective uint64, known bool) Finding {

@@ -6,13 +6,12 @@ import (
 	"fmt"
 	"io"
 	"net"
-	"net/netip"
 	"os"
-	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
 
+	"github.com/prometheus/procfs"
 	"golang.org/x/sys/unix"
 )
 
@@ -102,42 +101,60 @@ func evalListener(l Listener, f listenerFacts) Finding {
 	return fail(check, fmt.Sprintf("%s: %v", l.Addr, f.err), change)
 }
 
-// findHolder finds the process that has bound a TCP or UDP address. Other processes may have the same port at other IP addresses.
+// findHolder finds the process that has bound a TCP or UDP address.
 func findHolder(network, addr string) holder {
-	host, port, _ := net.SplitHostPort(addr) // an invalid address matches no socket
-	ip, err := netip.ParseAddr(host)
-	anyIP := err != nil || ip.IsUnspecified()
-	inodes := make(map[string]bool)
-	for _, file := range []string{"/proc/net/" + network, "/proc/net/" + network + "6"} {
-		for _, s := range parseSockets(readFile(file)) {
-			at := s.addr.Addr()
-			if strconv.Itoa(int(s.addr.Port())) == port && (anyIP || at.IsUnspecified() || at == ip) {
-				inodes[fmt.Sprintf("socket:[%d]", s.inode)] = true
-			}
-		}
-	}
-	if len(inodes) == 0 {
+	sockets := boundSockets(network, addr)
+	if len(sockets) == 0 {
 		return holder{}
 	}
-	files, _ := filepath.Glob("/proc/[0-9]*/fd/[0-9]*") // the pattern is well-formed
-	for _, f := range files {
-		target, err := os.Readlink(f)
-		if err != nil || !inodes[target] {
-			continue
-		}
-		pid, err := strconv.Atoi(strings.Split(f, "/")[2])
-		if err == nil {
-			return describeProcess(pid)
+	all, _ := procfs.AllProcs() // the holder is unknown otherwise
+	for _, p := range all {
+		files, _ := p.FileDescriptorTargets() // it may have exited, or belong to another user
+		if slices.ContainsFunc(files, func(file string) bool { return sockets[file] }) {
+			return describeProcess(p)
 		}
 	}
 	return holder{}
 }
 
-func describeProcess(pid int) holder {
-	h := holder{pid: pid, name: strings.TrimSpace(string(readFile(fmt.Sprintf("/proc/%d/comm", pid))))}
-	theirs, err1 := os.Stat(fmt.Sprintf("/proc/%d/exe", pid))
+// The states of a listening TCP socket and of an unconnected UDP socket. No TCP connection has the latter.
+const (
+	stateListening = 0x0a
+	stateBound     = 0x07
+)
+
+// boundSockets returns the descriptor targets of the sockets that occupy an address. Others may have the same port at other IP addresses.
+func boundSockets(network, addr string) map[string]bool {
+	proc, err := procfs.NewDefaultFS()
+	if err != nil {
+		return nil
+	}
+	var v4, v6 procfs.NetIPSocket // a host may lack either table
+	if network == "udp" {
+		udp4, _ := proc.NetUDP()
+		udp6, _ := proc.NetUDP6()
+		v4, v6 = procfs.NetIPSocket(udp4), procfs.NetIPSocket(udp6)
+	} else {
+		tcp4, _ := proc.NetTCP()  //nolint:staticcheck // its replacement needs the kernel module tcp_diag
+		tcp6, _ := proc.NetTCP6() //nolint:staticcheck // likewise
+		v4, v6 = procfs.NetIPSocket(tcp4), procfs.NetIPSocket(tcp6)
+	}
+	host, port, _ := net.SplitHostPort(addr) // an invalid address matches no socket
+	ip, found := net.ParseIP(host), make(map[string]bool)
+	for _, s := range slices.Concat(v4, v6) {
+		sameIP := ip == nil || ip.IsUnspecified() || s.LocalAddr.IsUnspecified() || s.LocalAddr.Equal(ip)
+		if (s.St == stateListening || s.St == stateBound) && strconv.FormatUint(s.LocalPort, 10) == port && sameIP {
+			found[fmt.Sprintf("socket:[%d]", s.Inode)] = true
+		}
+	}
+	return found
+}
+
+func describeProcess(p procfs.Proc) holder {
+	name, _ := p.Comm()    // empty if it has exited
+	args, _ := p.CmdLine() // likewise
+	theirs, err1 := os.Stat(fmt.Sprintf("/proc/%d/exe", p.PID))
 	ours, err2 := os.Stat("/proc/self/exe")
-	tunnel := strings.HasPrefix(string(readFile(fmt.Sprintf("/proc/%d/cmdline", pid))), "cloister-tunnel\x00") // it outlives an upgrade
-	h.ours = tunnel || err1 == nil && err2 == nil && os.SameFile(theirs, ours)
-	return h
+	tunnel := len(args) > 0 && args[0] == "cloister-tunnel" // it outlives an upgrade
+	return holder{pid: p.PID, name: name, ours: tunnel || err1 == nil && err2 == nil && os.SameFile(theirs, ours)}
 }

@@ -1,11 +1,9 @@
 package warmpool
 
 import (
-	"bytes"
-	"os"
-	"strconv"
-	"strings"
 	"time"
+
+	"github.com/prometheus/procfs"
 
 	"github.com/cloister-dev/cloister/internal/lib/hoststat"
 )
@@ -22,29 +20,18 @@ const (
 
 // MemoryPressure reports whether this host is low on memory: tasks stall on it, or little is available. Unreadable values are ignored.
 func MemoryPressure() bool {
-	psi, _ := os.ReadFile("/proc/pressure/memory") // absent on kernels without pressure information
-	return underPressure(psi, hoststat.ReadMemory())
+	var psi procfs.PSIStats
+	if proc, err := procfs.NewDefaultFS(); err == nil {
+		psi, _ = proc.PSIStatsForResource("memory") // absent on kernels without pressure information
+	}
+	return underPressure(psi.Some, hoststat.ReadMemory())
 }
 
-func underPressure(psi []byte, m hoststat.Memory) bool {
-	if v, ok := psiAverage(psi); ok && v >= pressurePercent {
+func underPressure(stalls *procfs.PSILine, m hoststat.Memory) bool {
+	if stalls != nil && stalls.Avg10 >= pressurePercent {
 		return m.Available <= m.Total*ampleAvailablePercent/100
 	}
 	return m.Available < m.Total*minAvailablePercent/100
-}
-
-// psiAverage returns the "some avg10" of a pressure file.
-func psiAverage(data []byte) (float64, bool) {
-	for line := range bytes.Lines(data) {
-		fields := strings.Fields(string(line))
-		if len(fields) < 2 || fields[0] != "some" {
-			continue
-		}
-		text, ok := strings.CutPrefix(fields[1], "avg10=")
-		v, err := strconv.ParseFloat(text, 64)
-		return v, ok && err == nil
-	}
-	return 0, false
 }
 
 // Gauge caches the memory pressure for a second, so that a busy loop does not read /proc each time. Only the reconcile loop uses it.
