@@ -12,8 +12,8 @@ import (
 
 // newBackups returns the backup service of a control plane.
 func (s *serverRole) newBackups(ctx context.Context) (*backup.Service, error) {
-	d, cfg := s.host, s.host.cfg
-	hasNode := d.roles.Node && d.group == nil
+	rs, cfg := s.host, s.host.cfg
+	hasNode := rs.Roles.Node && rs.group == nil
 	schedule := backup.Schedule{Interval: cfg.BackupInterval, Keep: cfg.BackupsKept, Passphrase: cfg.CurrentBackupPassphrase, Images: cfg.BackupImages, All: cfg.BackupAll && hasNode}
 	if cfg.BackupTo != "" && cfg.BackupInterval > 0 {
 		if cfg.BackupPassphrase == "" {
@@ -31,26 +31,26 @@ func (s *serverRole) newBackups(ctx context.Context) (*backup.Service, error) {
 	if err != nil {
 		return nil, fmt.Errorf("read the cluster ID: %w", err)
 	}
-	source := &backup.Source{DataDir: cfg.DataDir, Version: d.version, Store: s.store, History: s.files.history, Audit: s.files.audit, HostFiles: cfg.Files(), Node: d.nodeForBackup}
+	source := &backup.Source{DataDir: cfg.DataDir, Version: rs.Version, Store: s.store, History: s.files.history, Audit: s.files.audit, HostFiles: cfg.Files(), Node: rs.nodeForBackup}
 	write := func(ctx context.Context, w io.Writer, passphrase string, opt server.BackupOptions) error {
-		if err := d.awaitNode(ctx); err != nil { // the schedule starts before the node has recovered
+		if err := rs.awaitNode(ctx); err != nil { // the schedule starts before the node has recovered
 			return err
 		}
 		return source.Write(ctx, w, passphrase, opt)
 	}
 	service := backup.Config{Schedule: schedule, DataDir: cfg.DataDir, ClusterID: id, Write: write, HasNode: hasNode, Cluster: s.Cluster, Metrics: s.metrics}
-	if d.group != nil {
+	if rs.group != nil {
 		service.Shared, service.Host = s.store.Documents(serverDocuments), cfg.NodeName
 	}
 	return backup.NewService(ctx, service), nil
 }
 
 // nodeForBackup returns the node in this process, or nil.
-func (d *daemon) nodeForBackup() *backup.Node {
-	if d.node == nil {
+func (rs *roles) nodeForBackup() *backup.Node {
+	if rs.node == nil {
 		return nil
 	}
 	return &backup.Node{
-		Journal: d.node.journal, Agent: d.node.agent, VMs: d.node.vms, Storage: d.cfg.Storage, StorageSize: int64(d.cfg.StorageSize),
+		Journal: rs.node.journal, Agent: rs.node.agent, VMs: rs.node.vms, Storage: rs.cfg.Storage, StorageSize: int64(rs.cfg.StorageSize),
 	}
 }

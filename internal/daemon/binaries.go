@@ -47,8 +47,8 @@ func (b guestBinaries) sentryDigest(ctx context.Context, hasNode bool) (string, 
 }
 
 // trustedSentries adds this release's sentries to those that the cluster's nodes accept from each other, and returns their digests.
-func (d *daemon) trustedSentries(ctx context.Context, st *store.Store) ([]string, error) {
-	digest, err := d.binaries.sentryDigest(ctx, d.roles.Node)
+func (env *environment) trustedSentries(ctx context.Context, st *store.Store) ([]string, error) {
+	digest, err := env.binaries.sentryDigest(ctx, env.Roles.Node)
 	if err != nil {
 		return nil, err
 	}

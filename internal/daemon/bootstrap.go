@@ -17,7 +17,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/lib/durable"
-	"github.com/cloister-dev/cloister/internal/rpc/gen/envd/process"
+	envdprocess "github.com/cloister-dev/cloister/internal/rpc/gen/envd/process"
 	"github.com/cloister-dev/cloister/internal/rpc/gen/envd/process/processconnect"
 	"github.com/cloister-dev/cloister/internal/server/cluster"
 	"github.com/cloister-dev/cloister/internal/server/iam/users"
@@ -28,7 +28,7 @@ import (
 
 // bootstrap runs the startup steps that follow the opening of the listeners.
 type bootstrap struct {
-	*daemon
+	*roles
 	// server is the control plane to prepare. It is nil on a member, and on one of several servers outside a term.
 	server *serverRole
 }
@@ -117,8 +117,8 @@ func (d bootstrap) logTemplateMissing(ctx context.Context, why error) {
 func (d bootstrap) reportReady(ctx context.Context, r *Ready) {
 	d.ready.Store(true)
 	defer func() {
-		if !d.predecessor.Waits() {
-			d.handover.Own()
+		if !d.Predecessor.Waits() {
+			d.listeners.handover.Own()
 		}
 	}()
 	if d.server != nil {
@@ -270,13 +270,13 @@ func (d bootstrap) ensureAdminKey(ctx context.Context) (string, error) {
 }
 
 // ensureTemplate waits until the default template is usable, and builds it if necessary.
-func (d *daemon) ensureTemplate(ctx context.Context, manager *templates.Manager) error {
+func (rs *roles) ensureTemplate(ctx context.Context, manager *templates.Manager) error {
 	// A directory is a tree that the operator has prepared.
-	bare := !slices.ContainsFunc(d.cfg.BaseSources, func(source string) bool { return !strings.HasPrefix(source, "dir:") })
+	bare := !slices.ContainsFunc(rs.cfg.BaseSources, func(source string) bool { return !strings.HasPrefix(source, "dir:") })
 	spec := templates.BuildSpec{
-		Name: d.cfg.DefaultTemplate, Resources: defaultResources(d.cfg),
+		Name: rs.cfg.DefaultTemplate, Resources: defaultResources(rs.cfg),
 		Recipe: templates.Recipe{
-			Bare: bare, Sources: d.cfg.BaseSources, By: types.KeyRoot, RegistryUsername: d.cfg.RegistryUsername, RegistryPassword: d.cfg.RegistryPassword,
+			Bare: bare, Sources: rs.cfg.BaseSources, By: types.KeyRoot, RegistryUsername: rs.cfg.RegistryUsername, RegistryPassword: rs.cfg.RegistryPassword,
 		},
 	}
 	_, build, err := manager.EnsureTemplate(ctx, spec)
@@ -284,7 +284,7 @@ func (d *daemon) ensureTemplate(ctx context.Context, manager *templates.Manager)
 		return fmt.Errorf("prepare template %s: %w", spec.Name, err)
 	}
 	if build.State == types.BuildReady {
-		d.resumeBaseTools(ctx, manager)
+		rs.resumeBaseTools(ctx, manager)
 		return nil
 	}
 	for offset := int32(0); ; {
@@ -292,15 +292,15 @@ func (d *daemon) ensureTemplate(ctx context.Context, manager *templates.Manager)
 		if err != nil {
 			return fmt.Errorf("follow the build of template %s: %w", spec.Name, err)
 		}
-		d.notify(Event{Step: b.Step, Fraction: b.Progress})
+		rs.notify(Event{Step: b.Step, Fraction: b.Progress})
 		for _, e := range b.Entries {
-			d.notify(Event{Message: e.Message})
+			rs.notify(Event{Message: e.Message})
 		}
 		offset += int32(len(b.Entries)) //nolint:gosec // a bounded page
 		switch b.State {
 		case types.BuildReady:
-			if d.cfg.BaseTools && strings.HasPrefix(b.Result.Source, "debian:") {
-				d.addBaseTools(ctx, manager)
+			if rs.cfg.BaseTools && strings.HasPrefix(b.Result.Source, "debian:") {
+				rs.addBaseTools(ctx, manager)
 			}
 			return nil
 		case types.BuildFailed:
@@ -310,23 +310,23 @@ func (d *daemon) ensureTemplate(ctx context.Context, manager *templates.Manager)
 }
 
 // addBaseTools starts a second build of the default template. Sandboxes use the first until it is ready.
-func (d *daemon) addBaseTools(ctx context.Context, manager *templates.Manager) {
-	_, _, err := manager.AddTools(ctx, d.cfg.DefaultTemplate, templates.InstallSpec{})
-	d.reportBaseTools(ctx, err == nil, err)
+func (rs *roles) addBaseTools(ctx context.Context, manager *templates.Manager) {
+	_, _, err := manager.AddTools(ctx, rs.cfg.DefaultTemplate, templates.InstallSpec{})
+	rs.reportBaseTools(ctx, err == nil, err)
 }
 
 // resumeBaseTools repeats that build if it has not succeeded. A new user often restarts the daemon while it runs.
-func (d *daemon) resumeBaseTools(ctx context.Context, manager *templates.Manager) {
-	if d.cfg.BaseTools {
-		building, err := manager.ResumeTools(ctx, d.cfg.DefaultTemplate)
-		d.reportBaseTools(ctx, building, err)
+func (rs *roles) resumeBaseTools(ctx context.Context, manager *templates.Manager) {
+	if rs.cfg.BaseTools {
+		building, err := manager.ResumeTools(ctx, rs.cfg.DefaultTemplate)
+		rs.reportBaseTools(ctx, building, err)
 	}
 }
 
-func (d *daemon) reportBaseTools(ctx context.Context, building bool, err error) {
-	d.addsTools.Store(building)
+func (rs *roles) reportBaseTools(ctx context.Context, building bool, err error) {
+	rs.addsTools.Store(building)
 	if err != nil {
-		d.log.WarnContext(ctx, "cannot add Node.js and compilers to the default template; run `cloister template install base`", slog.Any("err", err))
+		rs.log.WarnContext(ctx, "cannot add Node.js and compilers to the default template; run `cloister template install base`", slog.Any("err", err))
 	}
 }
 
@@ -379,7 +379,7 @@ func (d bootstrap) runIn(ctx context.Context, s types.Sandbox, command string) (
 	token := d.server.Routing.AgentToken(s)
 	client := processconnect.NewProcessClient(&http.Client{Transport: withToken{transport, token}}, "http://guest")
 	stdin := false
-	stream, err := client.Start(ctx, &process.StartRequest{Process: &process.ProcessConfig{Cmd: "/bin/sh", Args: []string{"-c", command}}, Stdin: &stdin})
+	stream, err := client.Start(ctx, &envdprocess.StartRequest{Process: &envdprocess.ProcessConfig{Cmd: "/bin/sh", Args: []string{"-c", command}}, Stdin: &stdin})
 	if err != nil {
 		return "", err
 	}
@@ -387,7 +387,7 @@ func (d bootstrap) runIn(ctx context.Context, s types.Sandbox, command string) (
 	return collect(stream)
 }
 
-func collect(stream *connect.ServerStreamForClient[process.StartResponse]) (string, error) {
+func collect(stream *connect.ServerStreamForClient[envdprocess.StartResponse]) (string, error) {
 	var out strings.Builder
 	for stream.Receive() {
 		e := stream.Msg().GetEvent()

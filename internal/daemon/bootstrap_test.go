@@ -33,7 +33,7 @@ func TestShared(t *testing.T) {
 			t.Error(err)
 		}
 	}()
-	d := bootstrap{&daemon{}, &serverRole{store: st}}
+	d := bootstrap{&roles{}, &serverRole{store: st}}
 	if d.isShared(t.Context()) {
 		t.Error("isShared = true for a server without members")
 	}

@@ -89,32 +89,32 @@ func reserveFindings(cfg *config.Config) []preflight.Finding {
 const capacityInterval = 10 * time.Second
 
 // maintainDisk raises the node's disk capacity when space is freed, and resizes the storage image, until ctx is done.
-func (d *daemon) maintainDisk(ctx context.Context, jr *journal.Journal) error {
+func (env *environment) maintainDisk(ctx context.Context, jr *journal.Journal) error {
 	tick := time.NewTicker(capacityInterval)
 	defer tick.Stop()
 	growth := time.NewTicker(loopfs.GrowInterval)
 	defer growth.Stop()
-	datadir.RefillSpare(d.cfg.DataDir)
-	rememberFree(d.cfg, d.disk.Free())
-	d.disk.Provide(jr.Totals().ActiveDisk)
+	datadir.RefillSpare(env.cfg.DataDir)
+	rememberFree(env.cfg, env.disk.Free())
+	env.disk.Provide(jr.Totals().ActiveDisk)
 	for {
 		select {
 		case <-ctx.Done():
 			return nil
 		case <-growth.C:
-			d.disk.GrowAhead()
+			env.disk.GrowAhead()
 			continue
 		case <-tick.C:
 		}
-		d.disk.Maintain(ctx, jr.Totals().ActiveDisk)
-		datadir.RefillSpare(d.cfg.DataDir)
-		now, _, err := capacityOf(d.cfg)
+		env.disk.Maintain(ctx, jr.Totals().ActiveDisk)
+		datadir.RefillSpare(env.cfg.DataDir)
+		now, _, err := capacityOf(env.cfg)
 		if err == nil && now.DiskBytes > jr.Totals().Capacity.DiskBytes {
-			rememberFree(d.cfg, d.disk.Free())
+			rememberFree(env.cfg, env.disk.Free())
 			err = jr.RaiseCapacity(ctx, now)
 		}
 		if err != nil && ctx.Err() == nil {
-			d.log.WarnContext(ctx, "cannot update disk capacity", slog.Any("err", err))
+			env.log.WarnContext(ctx, "cannot update disk capacity", slog.Any("err", err))
 		}
 	}
 }

@@ -51,23 +51,23 @@ type clusterRole struct {
 const serverIDLen = 6
 
 // newCluster builds the parts of clusterRole that do not depend on the server, which needs them first. buildHub adds the rest.
-func (d *daemon) newCluster(ctx context.Context, plane *planeConfig) (*clusterRole, error) {
+func (rs *roles) newCluster(ctx context.Context, plane *planeConfig) (*clusterRole, error) {
 	authority, err := openClusterCA(ctx, plane.store)
 	if err != nil {
 		return nil, fmt.Errorf("open the cluster CA: %w", err)
 	}
-	identity, err := authority.IssueInTerm(types.Member{Role: types.RoleServer, ID: plane.id}, d.cfg.CertificateLife, plane.term)
+	identity, err := authority.IssueInTerm(types.Member{Role: types.RoleServer, ID: plane.id}, rs.cfg.CertificateLife, plane.term)
 	if err != nil {
 		return nil, fmt.Errorf("issue the server certificate: %w", err)
 	}
 	identity.Denied = plane.store.Denied
-	proxies, err := d.cfg.ProxyAddresses()
+	proxies, err := rs.cfg.ProxyAddresses()
 	if err != nil {
 		return nil, err
 	}
 	return &clusterRole{
-		ca: authority, identity: identity, log: d.log, address: d.cfg.ClusterAddr, advertise: d.cfg.ClusterAdvertise,
-		certLifetime: d.cfg.CertificateLife, proxies: proxies, group: d.group, sockets: &d.handover.Listeners, opened: make(chan net.Listener, 1),
+		ca: authority, identity: identity, log: rs.log, address: rs.cfg.ClusterAddr, advertise: rs.cfg.ClusterAdvertise,
+		certLifetime: rs.cfg.CertificateLife, proxies: proxies, group: rs.group, sockets: &rs.listeners.handover.Listeners, opened: make(chan net.Listener, 1),
 	}, nil
 }
 

@@ -27,7 +27,7 @@ import (
 
 // buildHub registers the server's services for the cluster port.
 func (s *serverRole) buildHub(ctx context.Context) error {
-	d, c, ctl := s.host, s.cluster, s.Server
+	rs, c, ctl := s.host, s.cluster, s.Server
 	calls, joins := http.NewServeMux(), http.NewServeMux()
 	serve := func(path string, h http.Handler, roles ...types.Role) { calls.Handle(path, fromMember(h, roles...)) }
 	path, h := nodev1connect.NewNodeServiceHandler(ctl.Nodes, wire.WithCodes())
@@ -36,7 +36,7 @@ func (s *serverRole) buildHub(ctx context.Context) error {
 	serve(path, h, types.RoleProxy)
 	path, h = clusterv1connect.NewMemberServiceHandler(ctl.Membership, wire.WithCodes())
 	serve(path, h, types.RoleNode, types.RoleProxy)
-	if d.cfg.ACME {
+	if rs.cfg.ACME {
 		serve("GET "+acme.Path, acme.FromStore(s.store.Documents(acme.DocumentKind)), types.RoleProxy)
 	}
 	path, h = clusterv1connect.NewJoinServiceHandler(ctl.Membership, wire.WithCodes())
@@ -47,7 +47,7 @@ func (s *serverRole) buildHub(ctx context.Context) error {
 	}
 	c.hub = link.NewHub(link.HubConfig{
 		Self: c.identity.Member(), TLS: c.identity.ServerTLS(), ClientTLS: c.identity.ClientTLS, JoinTLS: c.identity.JoinTLS(), Identify: auth.MemberOf,
-		Join: joins, RPC: calls, Logger: d.log, OnUp: s.linkUp, OnDown: s.linkDown, Origins: memberOrigins{s.store, d.log},
+		Join: joins, RPC: calls, Logger: rs.log, OnUp: s.linkUp, OnDown: s.linkDown, Origins: memberOrigins{s.store, rs.log},
 		OnDuplicate: func(p link.Peer, rejected netip.Addr) { s.noteDuplicate(context.WithoutCancel(ctx), p, rejected) },
 	})
 	c.links = &links{hub: c.hub, reach: link.NewNodeDialer(link.NodeDialerConfig{TLS: c.identity.ClientTLS, Via: c.hub}), route: ctl.Routing.NodeRoute}
@@ -61,7 +61,7 @@ func (s *serverRole) buildHub(ctx context.Context) error {
 // membersExpected reports whether the cluster port is needed. It always is on a launched server and on one without a node. Otherwise it is
 // needed if a valid join token or a member exists, or if former servers must learn that this one has continued without them.
 func (s *serverRole) membersExpected(ctx context.Context) (bool, error) {
-	if !s.host.roles.Node || s.host.launched != nil {
+	if !s.host.Roles.Node || s.host.launched != nil {
 		return true, nil
 	}
 	if format, err := s.store.Format(ctx); err != nil || format >= store.FormatDocuments {

@@ -11,16 +11,16 @@ import (
 	"github.com/cloister-dev/cloister/internal/node/agent"
 )
 
-func (d *daemon) containerConfig(n *nodeRole) container.Config {
-	return container.Config{Root: d.path("node", "container"), Cgroups: n.engine.Groups(), Logger: d.log}
+func (env *environment) containerConfig(n *nodeRole) container.Config {
+	return container.Config{Root: env.path("node", "container"), Cgroups: n.engine.Groups(), Logger: env.log}
 }
 
 // addContainerEngine enables the container engine if container-projects is set.
-func (d *daemon) addContainerEngine(ctx context.Context, n *nodeRole, cfg *agent.Config, deps *agent.Deps) error {
-	if len(d.cfg.ContainerProjects) == 0 {
-		return d.retireContainerEngine(ctx, n)
+func (env *environment) addContainerEngine(ctx context.Context, n *nodeRole, cfg *agent.Config, deps *agent.Deps) error {
+	if len(env.cfg.ContainerProjects) == 0 {
+		return env.retireContainerEngine(ctx, n)
 	}
-	e, err := container.New(ctx, d.containerConfig(n))
+	e, err := container.New(ctx, env.containerConfig(n))
 	if err != nil {
 		return fmt.Errorf("container-projects is set: %w", err)
 	}
@@ -31,8 +31,8 @@ func (d *daemon) addContainerEngine(ctx context.Context, n *nodeRole, cfg *agent
 
 // retireContainerEngine stops the warm containers of a node that no longer has container-projects. It rejects a node with other containers,
 // which must neither lose their files nor run beside other projects.
-func (d *daemon) retireContainerEngine(ctx context.Context, n *nodeRole) error {
-	cfg := d.containerConfig(n)
+func (env *environment) retireContainerEngine(ctx context.Context, n *nodeRole) error {
+	cfg := env.containerConfig(n)
 	if _, err := os.Stat(cfg.Root); err != nil {
 		return nil //nolint:nilerr // the engine was never enabled
 	}
@@ -49,8 +49,8 @@ func (d *daemon) retireContainerEngine(ctx context.Context, n *nodeRole) error {
 }
 
 // purgeEngines stops the guests of all engines.
-func (d *daemon) purgeEngines(ctx context.Context, n *nodeRole) error {
-	if err := container.Purge(ctx, d.containerConfig(n)); err != nil { // first, because only it can kill a frozen container
+func (env *environment) purgeEngines(ctx context.Context, n *nodeRole) error {
+	if err := container.Purge(ctx, env.containerConfig(n)); err != nil { // first, because only it can kill a frozen container
 		return err
 	}
 	return n.engine.Purge(ctx)

@@ -19,10 +19,10 @@ type emulationPolicy struct {
 }
 
 // loadEmulationPolicy reads the stored value, unless the server has this process's settings.
-func (d *daemon) loadEmulationPolicy() *emulationPolicy {
-	p := &emulationPolicy{path: d.path("node", "require-kvm"), log: d.log}
-	if d.server != nil {
-		p.set(d.cfg.RequireKVM)
+func (rs *roles) loadEmulationPolicy() *emulationPolicy {
+	p := &emulationPolicy{path: rs.path("node", "require-kvm"), log: rs.log}
+	if rs.server != nil {
+		p.set(rs.cfg.RequireKVM)
 	} else {
 		p.required.Store(p.stored())
 	}

@@ -36,96 +36,96 @@ const apiConnections = 8192
 const monitoringConnections = 1024
 
 // buildEndpoints opens every listener and attaches its handler. A member serves the API only on its Unix socket.
-func (d *daemon) buildEndpoints(ctx context.Context) error {
-	met, err := d.security(ctx)
+func (rs *roles) buildEndpoints(ctx context.Context) error {
+	met, err := rs.security(ctx)
 	if err != nil {
 		return err
 	}
 	traffic := http.NotFoundHandler()
-	if d.proxy != nil {
-		traffic = telemetry.Traced(d.proxy.handler, func(r *http.Request) string { return "proxy " + r.Method })
+	if rs.proxy != nil {
+		traffic = telemetry.Traced(rs.proxy.handler, func(r *http.Request) string { return "proxy " + r.Method })
 	}
-	if d.roles.Server {
-		handler, err := d.openAPI(ctx, met)
+	if rs.Roles.Server {
+		handler, err := rs.openAPI(ctx, met)
 		if err != nil {
 			return err
 		}
-		traffic = apiByName(proxyDomain(d.cfg), handler, traffic)
+		traffic = apiByName(proxyDomain(rs.cfg), handler, traffic)
 	}
-	if d.proxy != nil {
-		if err := d.openProxy(ctx, traffic, met); err != nil {
+	if rs.proxy != nil {
+		if err := rs.openProxy(ctx, traffic, met); err != nil {
 			return err
 		}
 	}
-	if !d.roles.Server {
-		d.admin = http.HandlerFunc(d.serveStatus)
-		if d.node != nil {
-			d.admin, d.traffic = asAdmin(d.node.localAPI), http.HandlerFunc(d.node.localAPI.ServeTraffic)
+	if !rs.Roles.Server {
+		rs.admin = http.HandlerFunc(rs.serveStatus)
+		if rs.node != nil {
+			rs.admin, rs.traffic = asAdmin(rs.node.localAPI), http.HandlerFunc(rs.node.localAPI.ServeTraffic)
 		}
 	}
-	if err := d.openMonitoring(ctx); err != nil {
+	if err := rs.openMonitoring(ctx); err != nil {
 		return err
 	}
-	return d.openSockets(ctx)
+	return rs.openSockets(ctx)
 }
 
 // openSockets opens the Unix sockets, which are the last listeners.
-func (d *daemon) openSockets(ctx context.Context) error {
+func (rs *roles) openSockets(ctx context.Context) error {
 	mux := http.NewServeMux()
-	mux.Handle("/", d.handover.Gate("socket", d.socketHandler(), isTraffic))
-	mux.HandleFunc("POST "+upgrade.ReloadPath, d.serveReload)
-	for path, h := range map[string]http.Handler{datadir.SocketPath(d.cfg.DataDir): mux, handover.SocketPath(d.cfg.DataDir): d.handover} {
-		l, err := d.handover.ListenLasting(ctx, path, datadir.Listen)
+	mux.Handle("/", rs.listeners.handover.Gate("socket", rs.socketHandler(), isTraffic))
+	mux.HandleFunc("POST "+upgrade.ReloadPath, func(w http.ResponseWriter, r *http.Request) { rs.serveReload(w, r, rs) })
+	for path, h := range map[string]http.Handler{datadir.SocketPath(rs.cfg.DataDir): mux, handover.SocketPath(rs.cfg.DataDir): rs.listeners.handover} {
+		l, err := rs.listeners.handover.ListenLasting(ctx, path, datadir.Listen)
 		if err != nil {
 			return err
 		}
-		d.addLasting(newEndpoint(filepath.Base(path), l, h))
+		rs.listeners.addLasting(newEndpoint(filepath.Base(path), l, h))
 	}
-	d.handover.CloseUnused()
+	rs.listeners.handover.CloseUnused()
 	return nil
 }
 
 // openMonitoring opens debug-addr and metrics-addr.
-func (d *daemon) openMonitoring(ctx context.Context) error {
+func (rs *roles) openMonitoring(ctx context.Context) error {
 	metrics := http.NewServeMux()
-	metrics.Handle("GET /metrics", telemetry.MetricsHandler(prometheus.GathererFunc(d.gather)))
+	metrics.Handle("GET /metrics", telemetry.MetricsHandler(prometheus.GathererFunc(rs.gather)))
 	for _, e := range []struct {
 		setting, addr string
 		handler       http.Handler
-	}{{"debug-addr", d.cfg.DebugAddr, telemetry.DebugHandler(prometheus.GathererFunc(d.gather))}, {"metrics-addr", d.cfg.MetricsAddr, metrics}} {
+	}{{"debug-addr", rs.cfg.DebugAddr, telemetry.DebugHandler(prometheus.GathererFunc(rs.gather))}, {"metrics-addr", rs.cfg.MetricsAddr, metrics}} {
 		if e.addr == "" {
 			continue
 		}
-		l, err := d.listen(ctx, e.setting, e.addr)
+		l, err := rs.listeners.listen(ctx, e.setting, e.addr)
 		if err != nil {
 			return err
 		}
-		d.addEndpoint(newEndpoint(e.setting, socket.Limit(l, monitoringConnections), d.withHealth(e.handler)))
+		rs.listeners.add(newEndpoint(e.setting, socket.Limit(l, monitoringConnections), rs.withHealth(e.handler)))
 	}
 	return nil
 }
 
 // openAPI opens the listeners for the API and the SSH gateway, sets the API of the Unix socket, and returns the API for other clients.
-func (d *daemon) openAPI(ctx context.Context, met security) (handler http.Handler, err error) {
-	l, err := d.listenPublic(ctx, "api-addr", d.cfg.APIAddr)
+func (rs *roles) openAPI(ctx context.Context, met security) (handler http.Handler, err error) {
+	l, err := rs.listeners.listenPublic(ctx, "api-addr", rs.cfg.APIAddr)
 	if err != nil {
 		return nil, err
 	}
-	l = socket.Limit(l, apiConnections, d.cfg.TrustedRanges()...)
-	if d.server != nil {
-		handler = d.server.apiHandler(telemetry.MetricsHandler(d.metrics))
-		d.admin = asAdmin(handler)
-		handler = d.handover.Gate("api", handler, nil)
+	l = socket.Limit(l, apiConnections, rs.cfg.TrustedRanges()...)
+	if rs.server != nil {
+		handler = rs.server.apiHandler(telemetry.MetricsHandler(rs.metrics))
+		rs.admin = asAdmin(handler)
+		handler = rs.listeners.handover.Gate("api", handler, nil)
 		f := newDrainingEndpoint("api-addr", l, met, handler)
 		f.drainer = nil // at a shutdown, its clients have no other server to move to
-		f.server.RegisterOnShutdown(d.server.endStreams)
-		d.addLasting(f)
+		f.server.RegisterOnShutdown(rs.server.endStreams)
+		rs.listeners.addLasting(f)
 	} else { // a leader ends its streams when it steps down
-		handler, d.admin = d.handover.Gate("api", d.group.apiHandler(), nil), d.group.rootHandler()
-		d.traffic = d.group.orStandalone(d.traffic, func(n *standalone.Node) http.HandlerFunc { return n.ServeTraffic })
-		d.addLasting(newDrainingEndpoint("api-addr", l, met, handler))
+		handler, rs.admin = rs.listeners.handover.Gate("api", rs.group.apiHandler(), nil), rs.group.rootHandler()
+		rs.traffic = rs.group.orStandalone(rs.traffic, func(n *standalone.Node) http.HandlerFunc { return n.ServeTraffic })
+		rs.listeners.addLasting(newDrainingEndpoint("api-addr", l, met, handler))
 	}
-	return handler, d.openSSHGateway(ctx)
+	return handler, rs.openSSHGateway(ctx)
 }
 
 // endStreams ends the responses that would delay a shutdown or a step-down, such as those to open console pages.
@@ -136,9 +136,9 @@ func (s *serverRole) endStreams() {
 }
 
 // gather returns the metrics of the process and, on a leader, of its term.
-func (d *daemon) gather() ([]*dto.MetricFamily, error) {
-	all := prometheus.Gatherers{d.metrics}
-	if s := d.leading.Load(); s != nil && d.group != nil {
+func (rs *roles) gather() ([]*dto.MetricFamily, error) {
+	all := prometheus.Gatherers{rs.metrics}
+	if s := rs.leading.Load(); s != nil && rs.group != nil {
 		all = append(all, s.metrics)
 	}
 	return all.Gather()
@@ -146,56 +146,56 @@ func (d *daemon) gather() ([]*dto.MetricFamily, error) {
 
 // openProxy opens the listener for sandbox traffic, which uses the proxy's own HTTP server. rest handles the requests that it passes to
 // net/http.
-func (d *daemon) openProxy(ctx context.Context, rest http.Handler, met security) error {
-	l, err := d.listenPublic(ctx, "proxy-addr", d.cfg.ProxyAddr)
+func (rs *roles) openProxy(ctx context.Context, rest http.Handler, met security) error {
+	l, err := rs.listeners.listenPublic(ctx, "proxy-addr", rs.cfg.ProxyAddr)
 	if err != nil {
 		return err
 	}
 	opt := proxy.ServeOptions{TLS: met.tls, Plain: met.plain, Handler: rest}
-	if d.roles.Server {
-		opt.Foreign = apiHost(proxyDomain(d.cfg))
+	if rs.Roles.Server {
+		opt.Foreign = apiHost(proxyDomain(rs.cfg))
 	}
-	d.addLasting(&endpoint{name: "proxy-addr", listener: l, serve: func(ctx context.Context, grace time.Duration) error {
+	rs.listeners.addLasting(&endpoint{name: "proxy-addr", listener: l, serve: func(ctx context.Context, grace time.Duration) error {
 		opt.Grace = grace
-		return d.proxy.handler.Serve(ctx, l, opt)
+		return rs.proxy.handler.Serve(ctx, l, opt)
 	}})
 	return nil
 }
 
 // socketHandler serves the Unix socket. Any client that can open the socket is an admin.
-func (d *daemon) socketHandler() http.Handler {
+func (rs *roles) socketHandler() http.Handler {
 	mux := http.NewServeMux()
-	mux.Handle("/", d.withHealth(d.admin))
-	mux.HandleFunc("GET "+client.LocalHostPath, d.serveHostInfo)
-	if d.node != nil {
-		mux.HandleFunc("GET "+client.LocalShutdownPath, d.serveForecast)
-		mux.HandleFunc("POST "+client.LocalShutdownPath, d.serveSave)
+	mux.Handle("/", rs.withHealth(rs.admin))
+	mux.HandleFunc("GET "+client.LocalHostPath, rs.serveHostInfo)
+	if rs.node != nil {
+		mux.HandleFunc("GET "+client.LocalShutdownPath, rs.serveForecast)
+		mux.HandleFunc("POST "+client.LocalShutdownPath, rs.serveSave)
 	}
-	mux.HandleFunc("POST "+client.LocalTargetsPath, d.pool.ServeTargets)
-	mux.Handle("GET "+upgrade.Path, upgrades{d}.newAgent())
-	upgrade.HandleDeferStop(mux, d.commandsDeadline.Store)
-	if d.group == nil { // otherwise the leader serves them
-		d.handleRootRoutes(mux, d.server)
+	mux.HandleFunc("POST "+client.LocalTargetsPath, rs.pool.ServeTargets)
+	mux.Handle("GET "+upgrade.Path, upgrades{rs}.newAgent())
+	upgrade.HandleDeferStop(mux, rs.commandsDeadline.Store)
+	if rs.group == nil { // otherwise the leader serves them
+		rs.handleRootRoutes(mux, rs.server)
 	}
-	if d.roles.Server {
-		mux.HandleFunc("GET "+client.LocalEnvironmentPath, d.serveEnvironment)
+	if rs.Roles.Server {
+		mux.HandleFunc("GET "+client.LocalEnvironmentPath, rs.serveEnvironment)
 	} else {
-		d.running().Handle(mux)
+		rs.running().Handle(mux)
 	}
-	if d.server == nil {
-		mux.Handle("GET /metrics", telemetry.MetricsHandler(prometheus.GathererFunc(d.gather)))
+	if rs.server == nil {
+		mux.Handle("GET /metrics", telemetry.MetricsHandler(prometheus.GathererFunc(rs.gather)))
 	}
-	if d.traffic != nil {
-		mux.Handle("/sandbox/", d.traffic)
+	if rs.traffic != nil {
+		mux.Handle("/sandbox/", rs.traffic)
 	}
 	return mux
 }
 
 // handleRootRoutes adds the routes that only root may use. The API's listeners must never have them. s is nil on a member.
-func (d *daemon) handleRootRoutes(mux *http.ServeMux, s *serverRole) {
-	mux.HandleFunc("POST "+client.LocalLaunchTokenPath, d.serveTokenRotation)
+func (rs *roles) handleRootRoutes(mux *http.ServeMux, s *serverRole) {
+	mux.HandleFunc("POST "+client.LocalLaunchTokenPath, rs.serveTokenRotation)
 	if s != nil {
-		upgrades{d}.relay(s).Handle(mux)
+		upgrades{rs}.relay(s).Handle(mux)
 		join.HandleApproval(mux, s.Servers, s.files.audit.Add)
 	}
 }
@@ -234,30 +234,15 @@ func apiHost(domain string) func(host string) bool {
 
 // apiHandler returns the API handler. It also serves the metrics page, with the same authentication.
 func (s *serverRole) apiHandler(metricsPage http.Handler) http.Handler {
-	d := s.host
+	rs := s.host
 	cfg := api.Config{
-		Server: s.Server, Auth: apikeys.Keyring{Store: s.store}, Log: d.log, Metrics: s.metrics, Domain: d.cfg.Domain,
-		MetricsPage: metricsPage, Ready: d.isReady, Audit: s.files.audit, TrustedProxies: d.cfg.TrustedRanges(),
+		Server: s.Server, Auth: apikeys.Keyring{Store: s.store}, Log: rs.log, Metrics: s.metrics, Domain: rs.cfg.Domain,
+		MetricsPage: metricsPage, Ready: rs.isReady, Audit: s.files.audit, TrustedProxies: rs.cfg.TrustedRanges(),
 	}
-	if d.cfg.AuthCallbackURL != "" {
-		cfg.Callback = authhook.New(d.cfg.AuthCallbackURL)
+	if rs.cfg.AuthCallbackURL != "" {
+		cfg.Callback = authhook.New(rs.cfg.AuthCallbackURL)
 	}
 	return telemetry.Traced(api.New(cfg), func(r *http.Request) string { return "api " + r.Method })
-}
-
-func (d *daemon) addEndpoint(f *endpoint) {
-	d.endpoints = append(d.endpoints, f)
-	d.closers = append(d.closers, func() error {
-		if !f.lasts || d.leaving.Load() == nil {
-			_ = f.listener.Close() // already closed if it was served
-		}
-		return nil
-	})
-}
-
-func (d *daemon) addLasting(f *endpoint) {
-	f.lasts = true
-	d.addEndpoint(f)
 }
 
 // withReachableURLs returns a copy of the settings in which this host's address replaces wildcard addresses in the public URLs.

@@ -8,9 +8,6 @@ import (
 	"net/http/httptest"
 	"testing"
 	"time"
-
-	"github.com/cloister-dev/cloister/internal/daemon/config"
-	"github.com/cloister-dev/cloister/internal/daemon/handover"
 )
 
 func TestAPIByName(t *testing.T) {
@@ -46,7 +43,7 @@ func TestAPIByName(t *testing.T) {
 
 // TestLoopbackListensOnBothAddresses covers clients that resolve names under localhost to either loopback address.
 func TestLoopbackListensOnBothAddresses(t *testing.T) {
-	d := &daemon{cfg: config.Default(), log: slog.New(slog.DiscardHandler), handover: handover.New(t.TempDir())}
+	d := newListeners(t.TempDir(), nil, slog.New(slog.DiscardHandler))
 	l, err := d.listenPublic(t.Context(), "api-addr", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)

@@ -20,15 +20,15 @@ import (
 )
 
 // serveEnvironment returns to root the settings that local clients need to reach this daemon.
-func (d *daemon) serveEnvironment(w http.ResponseWriter, r *http.Request) {
-	env := d.clientEnvironment()
+func (rs *roles) serveEnvironment(w http.ResponseWriter, r *http.Request) {
+	env := rs.clientEnvironment()
 	var err error
-	if env.Key, err = d.environmentKey(r.Context()); err != nil {
-		d.log.ErrorContext(r.Context(), "cannot create the key of cloister env", slog.Any("err", err))
+	if env.Key, err = rs.environmentKey(r.Context()); err != nil {
+		rs.log.ErrorContext(r.Context(), "cannot create the key of cloister env", slog.Any("err", err))
 	}
-	if d.localCert != nil {
-		if env.Authority, env.Bundle, err = d.localCert.Bundle(); err != nil {
-			d.log.ErrorContext(r.Context(), "cannot write the CA bundle; clients that accept only one CA file will not trust this host", slog.Any("err", err))
+	if rs.localCert != nil {
+		if env.Authority, env.Bundle, err = rs.localCert.Bundle(); err != nil {
+			rs.log.ErrorContext(r.Context(), "cannot write the CA bundle; clients that accept only one CA file will not trust this host", slog.Any("err", err))
 		}
 	}
 	w.Header().Set("Content-Type", "application/json")
@@ -36,14 +36,14 @@ func (d *daemon) serveEnvironment(w http.ResponseWriter, r *http.Request) {
 }
 
 // environmentKey returns the key for this host's SDK clients. It creates one if the stored key is missing or was revoked.
-func (d *daemon) environmentKey(ctx context.Context) (string, error) {
-	d.envKeyMu.Lock()
-	defer d.envKeyMu.Unlock()
-	path := d.path("env.key")
-	if key, err := os.ReadFile(path); err == nil && d.isValidKey(ctx, strings.TrimSpace(string(key))) { //nolint:gosec // in the data directory
+func (rs *roles) environmentKey(ctx context.Context) (string, error) {
+	rs.envKeyMu.Lock()
+	defer rs.envKeyMu.Unlock()
+	path := rs.path("env.key")
+	if key, err := os.ReadFile(path); err == nil && rs.isValidKey(ctx, strings.TrimSpace(string(key))) { //nolint:gosec // in the data directory
 		return strings.TrimSpace(string(key)), nil
 	}
-	api := client.NewLocal(datadir.SocketPath(d.cfg.DataDir)) // a standby forwards the request to the leader
+	api := client.NewLocal(datadir.SocketPath(rs.cfg.DataDir)) // a standby forwards the request to the leader
 	defer api.Close()
 	key, err := api.CreateKey(ctx, client.CreateKeyRequest{Name: "env", Role: string(types.KeySandboxes)})
 	if err != nil {
@@ -53,32 +53,32 @@ func (d *daemon) environmentKey(ctx context.Context) (string, error) {
 }
 
 // isValidKey reports whether an API key is valid. Without a local server, it assumes so.
-func (d *daemon) isValidKey(ctx context.Context, key string) bool {
+func (rs *roles) isValidKey(ctx context.Context, key string) bool {
 	hash := auth.Hash(key)
-	if d.group != nil {
-		all, err := d.group.peer.Local.Keys(ctx)
+	if rs.group != nil {
+		all, err := rs.group.peer.Local.Keys(ctx)
 		return err == nil && slices.ContainsFunc(all, func(k store.Key) bool { return k.Hash == hash })
 	}
-	if d.server == nil {
+	if rs.server == nil {
 		return true
 	}
-	_, err := d.server.store.KeyByHash(hash)
+	_, err := rs.server.store.KeyByHash(hash)
 	return err == nil
 }
 
 // clientEnvironment returns the domain, or else the URLs, at which local clients reach the API and the sandboxes.
-func (d *daemon) clientEnvironment() client.LocalEnvironment {
-	if d.cfg.Domain != "" {
-		return client.LocalEnvironment{Domain: d.cfg.Domain}
+func (rs *roles) clientEnvironment() client.LocalEnvironment {
+	if rs.cfg.Domain != "" {
+		return client.LocalEnvironment{Domain: rs.cfg.Domain}
 	}
-	if d.localCert != nil && d.proxy != nil {
-		if host, port, err := net.SplitHostPort(d.cfg.ProxyAddr); err == nil && reachableViaLocalhost(host) {
+	if rs.localCert != nil && rs.proxy != nil {
+		if host, port, err := net.SplitHostPort(rs.cfg.ProxyAddr); err == nil && reachableViaLocalhost(host) {
 			return client.LocalEnvironment{Domain: net.JoinHostPort(localca.Domain, port)}
 		}
 	}
-	env := client.LocalEnvironment{APIURL: d.cfg.PublicAPIURL}
-	if d.proxy != nil {
-		env.SandboxURL = d.cfg.PublicProxyURL
+	env := client.LocalEnvironment{APIURL: rs.cfg.PublicAPIURL}
+	if rs.proxy != nil {
+		env.SandboxURL = rs.cfg.PublicProxyURL
 	}
 	return env
 }

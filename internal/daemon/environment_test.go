@@ -19,7 +19,7 @@ func TestClientEnvironment(t *testing.T) {
 	} {
 		cfg := config.Default()
 		c.change(cfg)
-		d := &daemon{cfg: cfg, localCert: &localca.Certificate{}, proxy: &proxyRole{}}
+		d := &roles{environment: environment{cfg: cfg}, localCert: &localca.Certificate{}, proxy: &proxyRole{}}
 		if got := d.clientEnvironment(); got.Domain != c.want {
 			t.Errorf("%s: %+v, want domain %q", name, got, c.want)
 		}

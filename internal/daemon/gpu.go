@@ -39,29 +39,29 @@ func listedGPUs(ctx context.Context, cfg *config.Config) (*nvidia.Driver, []nvid
 
 // offerGPUs adds the listed GPUs to the node's capacity. A node whose driver is unusable starts without them, because its other sandboxes
 // must not depend on that.
-func (d *daemon) offerGPUs(ctx context.Context, capacity *types.Resources) gpuOffer {
-	o := gpuOffer{host: &nvidia.Host{Root: d.cfg.GPUDriverRoot, Dir: d.path("node", "nvidia")}, missing: map[string]string{}}
-	if len(d.cfg.GPUs) == 0 {
+func (env *environment) offerGPUs(ctx context.Context, capacity *types.Resources) gpuOffer {
+	o := gpuOffer{host: &nvidia.Host{Root: env.cfg.GPUDriverRoot, Dir: env.path("node", "nvidia")}, missing: map[string]string{}}
+	if len(env.cfg.GPUs) == 0 {
 		_ = os.RemoveAll(o.host.Dir) // the next start tries again
 		return o
 	}
-	driver, gpus, err := listedGPUs(ctx, d.cfg)
+	driver, gpus, err := listedGPUs(ctx, env.cfg)
 	for _, g := range gpus {
 		o.addresses = append(o.addresses, g.Address)
 	}
 	if err == nil {
-		o.host.Agent, err = d.binaries.agent(ctx)
+		o.host.Agent, err = env.binaries.agent(ctx)
 	}
 	if err == nil {
 		_, err = o.host.Open(ctx, o.addresses) // so that the first create need not copy the driver's files
 	}
 	if err != nil {
-		d.log.ErrorContext(ctx, "the node offers no GPU", slog.Any("err", err))
+		env.log.ErrorContext(ctx, "the node offers no GPU", slog.Any("err", err))
 		o.addresses, o.missing[types.MissingGPU] = nil, err.Error()
 		return o
 	}
 	if err := gvisor.CheckDriver(driver.Version); err != nil {
-		d.log.WarnContext(ctx, "only containers can use the node's GPUs", slog.Any("err", err))
+		env.log.WarnContext(ctx, "only containers can use the node's GPUs", slog.Any("err", err))
 		o.missing[types.MissingGVisorGPU] = err.Error()
 	}
 	capacity.GPUs, capacity.GPUModel = nvidia.Capacity(gpus)

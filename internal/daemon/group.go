@@ -30,7 +30,7 @@ import (
 
 // groupRole is one of several servers: what it runs whether or not it leads.
 type groupRole struct {
-	host     *daemon
+	host     *roles
 	peer     *store.Peer
 	files    *serverFiles
 	standby  *servers.Standby
@@ -69,20 +69,20 @@ func CheckNotRemoved(dataDir string) error {
 	return explainRemoval(store.CheckNotRemoved(datadir.StoreDir(dataDir)))
 }
 
-func (d *daemon) buildGroup(ctx context.Context) (err error) {
-	g := &groupRole{host: d, tracker: leader.Open(d.path("server", termFile), d.log), eraChecked: make(chan struct{})}
-	d.group = g
-	if g.listener, err = listenTCP(ctx, "cluster-addr", d.cfg.ClusterAddr); err != nil {
+func (rs *roles) buildGroup(ctx context.Context) (err error) {
+	g := &groupRole{host: rs, tracker: leader.Open(rs.path("server", termFile), rs.log), eraChecked: make(chan struct{})}
+	rs.group = g
+	if g.listener, err = listenTCP(ctx, "cluster-addr", rs.cfg.ClusterAddr); err != nil {
 		return err
 	}
-	d.closers = append(d.closers, func() error { _ = g.listener.Close(); return nil }) // already closed if it was served
+	rs.closers = append(rs.closers, func() error { _ = g.listener.Close(); return nil }) // already closed if it was served
 	if err := g.openStore(ctx); err != nil {
 		return err
 	}
-	if g.files, err = d.openServerFiles(ctx, g.peer.Local, true); err != nil {
+	if g.files, err = rs.openServerFiles(ctx, g.peer.Local, true); err != nil {
 		return err
 	}
-	d.closers = append(d.closers, g.files.history.Close)
+	rs.closers = append(rs.closers, g.files.history.Close)
 	if err := g.reloadCA(ctx); err != nil {
 		return fmt.Errorf("open the cluster CA: %w", err)
 	}
@@ -91,19 +91,19 @@ func (d *daemon) buildGroup(ctx context.Context) (err error) {
 	}
 	local := http.NewServeMux()
 	g.elector = failover.New(failover.Config{
-		Peer: g.peer, Identity: g.identity, Tracker: g.tracker, Address: g.address.address, Build: g.buildPlane, Local: local, Log: d.log,
+		Peer: g.peer, Identity: g.identity, Tracker: g.tracker, Address: g.address.address, Build: g.buildPlane, Local: local, Log: rs.log,
 		Receive: func(message []byte) error { return g.standby.ReceiveMirror(message) },
 	})
 	g.standby, err = servers.NewStandby(ctx, servers.StandbyConfig{
-		Peer: g.peer, Peers: g.elector, History: g.files.history, Audit: g.files.audit, Dir: d.path("server"), ImageDir: d.path("server", "images"), Log: d.log,
+		Peer: g.peer, Peers: g.elector, History: g.files.history, Audit: g.files.audit, Dir: rs.path("server"), ImageDir: rs.path("server", "images"), Log: rs.log,
 	})
 	if err != nil {
 		return err
 	}
 	local.HandleFunc("GET "+servers.ImagePath, g.standby.ServeImage)
-	local.Handle("GET "+servers.UploadPath, templates.UploadHandler(d.path("server", "uploads")))
-	local.Handle(upgrade.Path, upgrades{d}.newAgent())
-	g.elector.Register(d.metrics)
+	local.Handle("GET "+servers.UploadPath, templates.UploadHandler(rs.path("server", "uploads")))
+	local.Handle(upgrade.Path, upgrades{rs}.newAgent())
+	g.elector.Register(rs.metrics)
 	return g.buildMembers(ctx)
 }
 
@@ -111,19 +111,19 @@ func (d *daemon) buildGroup(ctx context.Context) (err error) {
 const termFile = "term.json"
 
 func (g *groupRole) openStore(ctx context.Context) (err error) {
-	d, dir := g.host, datadir.StoreDir(g.host.cfg.DataDir)
+	rs, dir := g.host, datadir.StoreDir(g.host.cfg.DataDir)
 	file, err := store.ReadPeerFile(dir)
 	if err != nil {
 		return err
 	}
-	if g.choices, err = join.ReadChoices(d.cfg.DataDir); err != nil {
+	if g.choices, err = join.ReadChoices(rs.cfg.DataDir); err != nil {
 		return err
 	}
-	g.choices.Name = cmp.Or(g.choices.Name, d.cfg.NodeName)
-	g.address.find = func() string { return join.ServerAddress(d.cfg, g.choices.Address, file.Via) }
+	g.choices.Name = cmp.Or(g.choices.Name, rs.cfg.NodeName)
+	g.address.find = func() string { return join.ServerAddress(rs.cfg, g.choices.Address, file.Via) }
 	g.address.refresh()
 	g.peer, err = store.OpenPeer(ctx, store.PeerConfig{
-		Config: store.Config{Dir: dir, Logger: d.log}, Listen: d.cfg.StoreAddr, Address: withPort(g.address.address(), d.cfg.StoreAddr),
+		Config: store.Config{Dir: dir, Logger: rs.log}, Listen: rs.cfg.StoreAddr, Address: withPort(g.address.address(), rs.cfg.StoreAddr),
 	})
 	if errors.Is(err, store.ErrRemoved) {
 		return explainRemoval(err)
@@ -131,33 +131,33 @@ func (g *groupRole) openStore(ctx context.Context) (err error) {
 	if err != nil {
 		return fmt.Errorf("open store: %w", err)
 	}
-	d.closers = append(d.closers, g.peer.Close)
+	rs.closers = append(rs.closers, g.peer.Close)
 	return nil
 }
 
 // buildMembers builds the links of this host's node and proxy.
 func (g *groupRole) buildMembers(ctx context.Context) error {
-	d := g.host
+	rs := g.host
 	build := func(role types.Role, id string) (*memberRole, error) {
 		identity, err := g.issue(role, id)
 		if err != nil {
 			return nil, err
 		}
 		m := &memberRole{identity: identity, choices: g.choices, tracker: g.tracker, group: g}
-		return m, d.linkMember(ctx, m)
+		return m, rs.linkMember(ctx, m)
 	}
 	var err error
-	if d.roles.Proxy {
+	if rs.Roles.Proxy {
 		if g.proxy, err = build(types.RoleProxy, g.peer.File.ID); err != nil {
 			return err
 		}
 	}
-	if !d.roles.Node {
+	if !rs.Roles.Node {
 		return nil
 	}
-	node, err := datadir.NodeID(ctx, d.cfg.DataDir, d.lock.Holder.Node)
+	node, err := datadir.NodeID(ctx, rs.cfg.DataDir, rs.lock.Holder.Node)
 	if err == nil {
-		d.member, err = build(types.RoleNode, string(cmp.Or(node, types.NewNodeID())))
+		rs.member, err = build(types.RoleNode, string(cmp.Or(node, types.NewNodeID())))
 	}
 	return err
 }
@@ -210,13 +210,13 @@ func (g *groupRole) linkAddresses() []string {
 
 // describe updates a record with this server's current state.
 func (g *groupRole) describe(s *types.Server) {
-	d := g.host
-	s.ID, s.Name, s.Version, s.Settings, s.Node = g.peer.File.ID, g.choices.Name, d.version, d.cfg.SharedSettings(), ""
+	rs := g.host
+	s.ID, s.Name, s.Version, s.Settings, s.Node = g.peer.File.ID, g.choices.Name, rs.Version, rs.cfg.SharedSettings(), ""
 	if at := g.address.address(); s.Address == "" || !socket.IsLoopback(socket.Hostname(at)) { // the host may have no address yet
-		s.Address, s.StoreAddress = at, withPort(at, d.cfg.StoreAddr)
+		s.Address, s.StoreAddress = at, withPort(at, rs.cfg.StoreAddr)
 	}
-	if d.member != nil {
-		s.Node = types.NodeID(d.member.identity.Member().ID)
+	if rs.member != nil {
+		s.Node = types.NodeID(rs.member.identity.Member().ID)
 	}
 }
 

@@ -22,8 +22,8 @@ const standaloneAfter = 10 * time.Second
 
 // apiHandler returns the API of one of several servers. The probes and the metrics describe this server, and the leader serves the rest.
 func (g *groupRole) apiHandler() http.Handler {
-	d, leader := g.host, g.elector.Handler(false)
-	probes, metrics := d.withHealth(http.NotFoundHandler()), telemetry.MetricsHandler(prometheus.GathererFunc(d.gather))
+	rs, leader := g.host, g.elector.Handler(false)
+	probes, metrics := rs.withHealth(http.NotFoundHandler()), telemetry.MetricsHandler(prometheus.GathererFunc(rs.gather))
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch path := r.URL.Path; {
 		case r.Method != http.MethodGet && r.Method != http.MethodHead:

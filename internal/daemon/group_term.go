@@ -31,19 +31,19 @@ func (g *groupRole) buildPlane(ctx context.Context, term *store.Term) (*failover
 	if err := g.awaitEraCheck(ctx); err != nil {
 		return nil, err
 	}
-	d := g.host
+	rs := g.host
 	all, err := servers.Describe(ctx, term.Store)
 	if err != nil {
 		return nil, err
 	}
-	if err := servers.MayLead(all, d.cfg.SharedSettings()); err != nil {
+	if err := servers.MayLead(all, rs.cfg.SharedSettings()); err != nil {
 		return nil, err
 	}
 	writer, err := g.standby.NewWriter(ctx, term)
 	if err != nil {
 		return nil, err
 	}
-	s, err := d.newServer(ctx, &planeConfig{
+	s, err := rs.newServer(ctx, &planeConfig{
 		store: term.Store, files: g.files, metrics: prometheus.NewRegistry(), id: g.peer.File.ID, term: term.Leader.Term, writer: writer,
 		self: func() (self types.Server) { g.describe(&self); return self },
 		leader: &servers.Leader{
@@ -57,7 +57,7 @@ func (g *groupRole) buildPlane(ctx context.Context, term *store.Term) (*failover
 	s.Liveness.Follow(s.Routing.Usage, s.nameOf)
 	api, root := s.apiHandler(http.HandlerFunc(authorized)), http.NewServeMux()
 	root.Handle("/", asAdmin(api))
-	d.handleRootRoutes(root, s)
+	rs.handleRootRoutes(root, s)
 	return &failover.Plane{
 		API: api, Root: root, Standbys: s.Servers.Handler(), EndStreams: s.endStreams,
 		Flush:  func(ctx context.Context) error { return errors.Join(s.Projects.FlushUsage(ctx), writer.Flush(ctx)) },

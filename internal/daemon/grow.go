@@ -24,74 +24,72 @@ type growth struct {
 	restart context.CancelFunc
 	// via is the address of the joining server. It is set before restart is called.
 	via atomic.Pointer[string]
-	// failed is why the last attempt failed.
-	failed error
 }
 
 // describeSingleServer returns the record that a single server would have.
-func (d *daemon) describeSingleServer() types.Server {
-	c := d.server.cluster
-	self := types.Server{ID: c.identity.Member().ID, Name: d.cfg.NodeName, Version: d.version, Settings: d.cfg.SharedSettings()}
+func (rs *roles) describeSingleServer() types.Server {
+	c := rs.server.cluster
+	self := types.Server{ID: c.identity.Member().ID, Name: rs.cfg.NodeName, Version: rs.Version, Settings: rs.cfg.SharedSettings()}
 	if at := c.Servers(); len(at) > 0 {
 		self.Address = at[0]
 	}
-	if d.node != nil {
-		self.Node = d.node.agent.NodeID()
+	if rs.node != nil {
+		self.Node = rs.node.agent.NodeID()
 	}
-	if d.launched != nil {
-		self.LaunchID = d.launched.Number
+	if rs.launched != nil {
+		self.LaunchID = rs.launched.Number
 	}
 	return self
 }
 
 // grow makes a single server restart as the first of several. It first checks that the restart will succeed. Errors: ErrUnavailable while the
 // server starts, ErrConflict.
-func (d *daemon) grow(ctx context.Context, joiner types.Server) error {
+func (rs *roles) grow(ctx context.Context, joiner types.Server) error {
 	switch {
-	case d.growth.failed != nil:
-		return errdefs.Conflictf("server %s could not replicate its store: %v; correct that and restart it", d.cfg.NodeName, d.growth.failed)
-	case !d.ready.Load():
-		return errdefs.Unavailablef("server %s is still starting", d.cfg.NodeName)
-	case d.growth.via.Load() != nil:
+	case rs.replicationErr != nil:
+		return errdefs.Conflictf("server %s could not replicate its store: %v; correct that and restart it", rs.cfg.NodeName, rs.replicationErr)
+	case !rs.ready.Load():
+		return errdefs.Unavailablef("server %s is still starting", rs.cfg.NodeName)
+	case rs.growth.via.Load() != nil:
 		return nil
 	}
-	ports := map[string]string{"store-addr": d.cfg.StoreAddr}
-	if d.node != nil && d.cfg.NodeAddr != "" {
-		ports["node-addr"] = d.cfg.NodeAddr
+	ports := map[string]string{"store-addr": rs.cfg.StoreAddr}
+	if rs.node != nil && rs.cfg.NodeAddr != "" {
+		ports["node-addr"] = rs.cfg.NodeAddr
 	}
 	for setting, addr := range ports {
 		l, err := listenTCP(ctx, setting, addr)
 		if err != nil {
-			return errdefs.Conflictf("server %s needs another port to be one of several servers: %v", d.cfg.NodeName, err)
+			return errdefs.Conflictf("server %s needs another port to be one of several servers: %v", rs.cfg.NodeName, err)
 		}
 		_ = l.Close() // only a test
 	}
-	d.log.InfoContext(ctx, "a second server is joining; restarting to replicate the store", slog.String("server", joiner.Name))
-	d.growth.via.Store(&joiner.Address)
-	d.growth.restart()
+	rs.log.InfoContext(ctx, "a second server is joining; restarting to replicate the store", slog.String("server", joiner.Name))
+	rs.growth.via.Store(&joiner.Address)
+	rs.growth.restart()
 	return nil
 }
 
 // replicate makes the store of a stopped single server the first of several replicas. Until its last step, the server remains a single one.
-func (d *daemon) replicate(ctx context.Context) (err error) {
-	via := d.growth.via.Load()
+func (rs *roles) replicate(ctx context.Context) (err error) {
+	via := rs.growth.via.Load()
 	if via == nil {
 		return errors.New("no server is joining")
 	}
-	self := d.describeSingleServer()
-	self.Address, self.JoinedAt = join.ServerAddress(d.cfg, "", *via), time.Now().UTC()
-	self.StoreAddress = withPort(self.Address, d.cfg.StoreAddr)
-	dir := datadir.StoreDir(d.cfg.DataDir)
-	st, err := store.Open(ctx, store.Config{Dir: dir, Logger: d.log})
+	self := rs.describeSingleServer()
+	self.Address, self.JoinedAt = join.ServerAddress(rs.cfg, "", *via), time.Now().UTC()
+	self.StoreAddress = withPort(self.Address, rs.cfg.StoreAddr)
+	dir := datadir.StoreDir(rs.cfg.DataDir)
+	st, err := store.Open(ctx, store.Config{Dir: dir, Logger: rs.log})
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, st.Close()) }()
-	if err := d.storeWebhooks(ctx, st); err != nil {
+	if err := rs.storeWebhooks(ctx, st); err != nil {
 		return fmt.Errorf("move the webhooks into the store: %w", err)
 	}
-	d.metrics = telemetry.NewRegistry() // the old one has the metrics of the audit log already
-	files, err := d.openServerFiles(ctx, st, true)
+	rs.metrics = telemetry.NewRegistry() // the old one has the metrics of the audit log already
+	files, err := rs.openServerFiles(ctx, st, true)
 	if err != nil {
 		return err
 	}
@@ -102,16 +100,16 @@ func (d *daemon) replicate(ctx context.Context) (err error) {
 	if err := st.Replicate(ctx, self, first); err != nil {
 		return err
 	}
-	return store.PeerFile{ID: self.ID, ClusterID: d.server.cluster.ca.ClusterID(), Via: *via}.Write(dir)
+	return store.PeerFile{ID: self.ID, ClusterID: rs.server.cluster.ca.ClusterID(), Via: *via}.Write(dir)
 }
 
 // storeWebhooks copies the webhook files into the store, unless it has been replicated before.
-func (d *daemon) storeWebhooks(ctx context.Context, st *store.Store) error {
+func (env *environment) storeWebhooks(ctx context.Context, st *store.Store) error {
 	if format, err := st.Format(ctx); err != nil || format >= store.FormatDocuments {
 		return err
 	}
 	documents := st.Documents(webhookDocuments)
-	files, filesErr := webhook.Dir(d.path("server", "webhooks")).List(ctx)
+	files, filesErr := webhook.Dir(env.path("server", "webhooks")).List(ctx)
 	left, err := documents.List(ctx) // by an interrupted attempt
 	errs := []error{filesErr, err}
 	for id := range left {

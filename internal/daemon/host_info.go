@@ -12,21 +12,21 @@ import (
 )
 
 // serveHostInfo returns this host's local view of its peers and networks.
-func (d *daemon) serveHostInfo(w http.ResponseWriter, r *http.Request) {
+func (rs *roles) serveHostInfo(w http.ResponseWriter, r *http.Request) {
 	m := client.LocalHost{
-		Name: d.cfg.NodeName, Targets: []client.LaunchTarget{}, Peers: []client.LaunchPeer{}, Connections: []client.Tunnel{}, Names: []client.DNSName{},
+		Name: rs.cfg.NodeName, Targets: []client.LaunchTarget{}, Peers: []client.LaunchPeer{}, Connections: []client.Tunnel{}, Names: []client.DNSName{},
 		Addresses: client.AddressPool{Prefixes: []string{}, Reason: "this host does not run sandboxes"},
 	}
-	d.pool.Describe(&m)
-	m.Finishing = d.handover.Finishing()
-	if d.node != nil {
-		m.Problems = d.node.host.check(r.Context())
-		if err := d.node.describe(r.Context(), &m); err != nil {
+	rs.pool.Describe(&m)
+	m.Finishing = rs.listeners.handover.Finishing()
+	if rs.node != nil {
+		m.Problems = rs.node.host.check(r.Context())
+		if err := rs.node.describe(r.Context(), &m); err != nil {
 			httpio.Fail(w, err)
 			return
 		}
 	}
-	if s := d.leading.Load(); s != nil {
+	if s := rs.leading.Load(); s != nil {
 		m.Addresses.Filling = s.Networks.RangeWarning()
 	}
 	_ = httpio.JSON(w, http.StatusOK, m) // the client may have disconnected

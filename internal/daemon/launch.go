@@ -19,45 +19,45 @@ import (
 )
 
 // readLaunch loads the launch record, if the host has one.
-func (d *daemon) readLaunch(context.Context) error {
-	r, err := discovery.Read(discovery.Path(d.cfg.DataDir))
+func (rs *roles) readLaunch(context.Context) error {
+	r, err := discovery.Read(discovery.Path(rs.cfg.DataDir))
 	if errors.Is(err, errdefs.ErrNotFound) {
 		return nil
 	}
 	if err == nil {
-		d.launched = &r
+		rs.launched = &r
 	}
 	return err
 }
 
 // buildPool joins the gossip pool of the hosts that share this host's launch token.
-func (d *daemon) buildPool(context.Context) error {
-	if d.launched == nil {
+func (rs *roles) buildPool(context.Context) error {
+	if rs.launched == nil {
 		return nil
 	}
 	var identity *auth.Identity
 	var servers func() []string
 	switch {
-	case d.server != nil:
-		identity, servers = d.server.cluster.identity, d.server.cluster.Servers
-	case d.group != nil:
-		identity, servers = d.group.identity, d.group.tracker.Addresses
+	case rs.server != nil:
+		identity, servers = rs.server.cluster.identity, rs.server.cluster.Servers
+	case rs.group != nil:
+		identity, servers = rs.group.identity, rs.group.tracker.Addresses
 	default:
-		identity, servers = d.member.identity, d.member.servers
+		identity, servers = rs.member.identity, rs.member.servers
 	}
-	c, err := discovery.OpenPool(d.cfg, *d.launched, d.log, identity)
+	c, err := discovery.OpenPool(rs.cfg, *rs.launched, rs.log, identity)
 	if err != nil {
 		return err
 	}
-	d.closers = append(d.closers, c.Close)
+	rs.closers = append(rs.closers, c.Close)
 	c.Notice = func() gossip.Notice {
-		return gossip.Notice{Name: d.cfg.NodeName, Servers: servers(), ClusterID: identity.ClusterID(), Version: d.version}
+		return gossip.Notice{Name: rs.cfg.NodeName, Servers: servers(), ClusterID: identity.ClusterID(), Version: rs.Version}
 	}
-	if !d.roles.Server {
-		d.member.gossipServers = c.Servers
-		d.member.pool.Store(c)
+	if !rs.Roles.Server {
+		rs.member.gossipServers = c.Servers
+		rs.member.pool.Store(c)
 	}
-	d.pool = c
+	rs.pool = c
 	return nil
 }
 
@@ -88,16 +88,16 @@ const ringDocument = "launch-keys"
 
 // admitLaunched lets hosts join with the launch token, if this server was launched.
 func (s *serverRole) admitLaunched(ctx context.Context) error {
-	d := s.host
-	if d.launched == nil {
+	rs := s.host
+	if rs.launched == nil {
 		return nil
 	}
-	ring, apply := d.launched.Ring(), func(r discovery.Ring) error { return d.pool.SetRing(r) }
-	if d.group != nil {
+	ring, apply := rs.launched.Ring(), func(r discovery.Ring) error { return rs.pool.SetRing(r) }
+	if rs.group != nil {
 		shared := s.store.Documents(serverDocuments)
 		var err error
 		if ring, err = readRing(ctx, shared); errors.Is(err, errdefs.ErrNotFound) {
-			ring = d.launched.Ring() // it has not been rotated since there are several servers
+			ring = rs.launched.Ring() // it has not been rotated since there are several servers
 		} else if err != nil {
 			return err
 		}
@@ -106,11 +106,11 @@ func (s *serverRole) admitLaunched(ctx context.Context) error {
 			if err == nil {
 				err = shared.Put(context.WithoutCancel(ctx), ringDocument, text)
 			}
-			return errors.Join(err, d.group.syncRing(context.WithoutCancel(ctx)))
+			return errors.Join(err, rs.group.syncRing(context.WithoutCancel(ctx)))
 		}
 	}
 	s.keys = discovery.NewKeys(ring, apply)
-	s.Membership.SetLaunch(d.launched.Number, d.launched.Servers, s.keys)
+	s.Membership.SetLaunch(rs.launched.Number, rs.launched.Servers, s.keys)
 	return nil
 }
 
@@ -140,12 +140,12 @@ func (g *groupRole) syncRing(ctx context.Context) error {
 }
 
 // serveTokenRotation rotates the launch token.
-func (d *daemon) serveTokenRotation(w http.ResponseWriter, r *http.Request) {
+func (rs *roles) serveTokenRotation(w http.ResponseWriter, r *http.Request) {
 	var ask client.ReplaceLaunchTokenRequest
-	s, err := d.leading.Load(), httpio.Read(w, r, &ask)
+	s, err := rs.leading.Load(), httpio.Read(w, r, &ask)
 	switch {
 	case err != nil:
-	case s == nil && d.launched != nil:
+	case s == nil && rs.launched != nil:
 		err = errdefs.Unsupportedf("only the server can replace the launch token: run this command on the server")
 	case s == nil || s.keys == nil:
 		err = errdefs.NotFoundf("this host was not launched: use `cloister token create` to create join tokens")

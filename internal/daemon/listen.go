@@ -8,8 +8,13 @@ import (
 	"net"
 	"net/http"
 	"sync"
+	"sync/atomic"
+	"syscall"
 	"time"
 
+	"golang.org/x/sync/errgroup"
+
+	"github.com/cloister-dev/cloister/internal/daemon/handover"
 	"github.com/cloister-dev/cloister/internal/lib/socket"
 	"github.com/cloister-dev/cloister/internal/server/api/httpio"
 )
@@ -46,9 +51,95 @@ func listenTCP(ctx context.Context, setting, addr string) (net.Listener, error) 
 	return l, nil
 }
 
+// listeners are the endpoints of one run. After a reload, the lasting ones outlive the roles.
+type listeners struct {
+	handover *handover.Daemon
+	log      *slog.Logger
+	// inherited means that the clients of an earlier run are waiting on the sockets.
+	inherited bool
+	endpoints []*endpoint
+	// successions passes a reload to the roles, which store it in leaving when they start to stop.
+	successions chan *succession
+	leaving     atomic.Pointer[succession]
+	// stopLasting stops the endpoints that are still running after a reload, and waits for them.
+	stopLasting func()
+}
+
+func newListeners(dataDir string, inherited handover.Files, log *slog.Logger) *listeners {
+	ls := &listeners{handover: handover.New(dataDir), log: log, inherited: inherited != nil, successions: make(chan *succession)}
+	ls.handover.Inherit(inherited)
+	return ls
+}
+
 // listen is listenTCP for clients. A reload inherits the socket.
-func (d *daemon) listen(ctx context.Context, setting, addr string) (net.Listener, error) {
-	return d.handover.ListenLasting(ctx, addr, func(ctx context.Context, addr string) (net.Listener, error) { return listenTCP(ctx, setting, addr) })
+func (ls *listeners) listen(ctx context.Context, setting, addr string) (net.Listener, error) {
+	return ls.handover.ListenLasting(ctx, addr, func(ctx context.Context, addr string) (net.Listener, error) { return listenTCP(ctx, setting, addr) })
+}
+
+// listenPublic opens a listener for clients. A loopback listener binds both 127.0.0.1 and ::1, because names under localhost resolve to
+// both.
+func (ls *listeners) listenPublic(ctx context.Context, setting, addr string) (net.Listener, error) {
+	l, err := ls.listen(ctx, setting, addr)
+	if err != nil {
+		return nil, err
+	}
+	twin, ok := otherLoopback(l.Addr())
+	if !ok {
+		return l, nil
+	}
+	second, err := ls.listen(ctx, setting, twin)
+	if errors.Is(err, syscall.EADDRINUSE) {
+		ls.log.WarnContext(ctx, "another process uses this port on the other loopback address; some clients may connect to it instead",
+			slog.String("addr", twin), slog.String("setting", setting))
+	}
+	if err != nil {
+		return l, nil //nolint:nilerr // the host may support only one IP version
+	}
+	return socket.Join(l, second), nil
+}
+
+func (ls *listeners) add(f *endpoint) { ls.endpoints = append(ls.endpoints, f) }
+
+func (ls *listeners) addLasting(f *endpoint) {
+	f.lasts = true
+	ls.add(f)
+}
+
+// serve serves the endpoints until ctx is done. After a reload, the lasting ones continue until stopLasting.
+func (ls *listeners) serve(ctx context.Context, fronts *errgroup.Group, grace time.Duration) {
+	var lasting sync.WaitGroup
+	lastingCtx, stop := context.WithCancel(context.WithoutCancel(ctx))
+	ls.stopLasting = func() { stop(); lasting.Wait() }
+	for _, f := range ls.endpoints {
+		if !f.lasts {
+			fronts.Go(func() error { return f.run(ctx, grace) })
+			continue
+		}
+		result := make(chan error, 1)
+		lasting.Go(func() { result <- f.run(lastingCtx, grace) })
+		fronts.Go(func() error {
+			select {
+			case err := <-result:
+				return err
+			case <-ctx.Done():
+			}
+			if ls.leaving.Load() != nil {
+				return nil
+			}
+			stop()
+			return <-result
+		})
+	}
+}
+
+// close closes the sockets that a failed start has not served.
+func (ls *listeners) close() {
+	ls.handover.CloseUnused()
+	for _, f := range ls.endpoints {
+		if !f.lasts || ls.leaving.Load() == nil {
+			_ = f.listener.Close() // already closed if it was served
+		}
+	}
 }
 
 // newEndpoint returns an HTTP/1.1 and HTTP/2 server. It uses TLS if the listener provides it.

@@ -7,14 +7,12 @@ import (
 	"net"
 	"testing"
 	"time"
-
-	"github.com/cloister-dev/cloister/internal/daemon/handover"
 )
 
 // TestStopResetsNoQueuedConnection closes a port right after Quiesce, although its server is slow to accept. A client that has connected
 // must be served, and a later one must not connect.
 func TestStopResetsNoQueuedConnection(t *testing.T) {
-	d := &daemon{handover: handover.New(t.TempDir())}
+	d := newListeners(t.TempDir(), nil, nil)
 	l, err := d.listen(t.Context(), "proxy-addr", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)

@@ -33,8 +33,8 @@ func openLog(l telemetry.Logging) (*slog.Logger, daemonlog.Source, error) {
 }
 
 // withLog adds the daemon's log to a member's artifact handler. Other nodes can reach that handler too, but only servers may read the log.
-func (d *daemon) withLog(artifacts http.Handler) http.Handler {
-	log := fromMember(daemonlog.Handler(d.ownLog), types.RoleServer)
+func (p *process) withLog(artifacts http.Handler) http.Handler {
+	log := fromMember(daemonlog.Handler(p.ownLog), types.RoleServer)
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path == daemonlog.Path {
 			log.ServeHTTP(w, r)
@@ -62,9 +62,9 @@ func (c *clusterLogs) ServerName() string { return c.server.host.cfg.NodeName }
 
 // Of returns the log of a member.
 func (c *clusterLogs) Of(m types.Member, name string) daemonlog.Source {
-	d := c.server.host
-	if m.Role == types.RoleServer || d.node != nil && m == (types.Member{Role: types.RoleNode, ID: string(d.node.agent.NodeID())}) {
-		return untilStopped{d.ownLog, c.stopped}
+	rs := c.server.host
+	if m.Role == types.RoleServer || rs.node != nil && m == (types.Member{Role: types.RoleNode, ID: string(rs.node.agent.NodeID())}) {
+		return untilStopped{rs.ownLog, c.stopped}
 	}
 	return untilStopped{daemonlog.Remote{Name: string(m.Role) + " " + name, Client: c.server.cluster.hub.BulkClient(m), BaseURL: link.BaseURL}, c.stopped}
 }

@@ -16,10 +16,11 @@ import (
 // TestMemberServesLogToServersOnly uses a daemon whose log is not stored, as on a terminal.
 func TestMemberServesLogToServersOnly(t *testing.T) {
 	var terminal strings.Builder
-	d, err := newDaemon(config.Default(), Options{LogTo: &terminal})
+	p, err := newProcess(config.Default(), Options{LogTo: &terminal})
 	if err != nil {
 		t.Fatal(err)
 	}
+	d := p.newRoles()
 	d.log.InfoContext(t.Context(), "hello", slog.String("password", "hunter2"))
 	if !strings.Contains(terminal.String(), "hello") {
 		t.Errorf("the terminal got %q", terminal.String())

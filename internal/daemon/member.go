@@ -52,46 +52,46 @@ type memberRole struct {
 	pool atomic.Pointer[discovery.Pool]
 }
 
-func (d *daemon) buildMember(ctx context.Context) error {
-	role, _ := d.roles.joined()
-	id, err := join.RequireRole(d.cfg, role)
+func (rs *roles) buildMember(ctx context.Context) error {
+	role, _ := rs.Roles.joined()
+	id, err := join.RequireRole(rs.cfg, role)
 	if err != nil {
 		return err
 	}
-	kept, err := join.ReadChoices(d.cfg.DataDir)
+	kept, err := join.ReadChoices(rs.cfg.DataDir)
 	if err != nil {
 		return err
 	}
-	m := &memberRole{identity: id, choices: kept, tracker: leader.Open(join.TermPath(d.cfg.DataDir), d.log), revocations: revocation.Open(d.cfg.DataDir, d.log)}
+	m := &memberRole{identity: id, choices: kept, tracker: leader.Open(join.TermPath(rs.cfg.DataDir), rs.log), revocations: revocation.Open(rs.cfg.DataDir, rs.log)}
 	id.Denied = m.revocations.Denied
 	m.revocations.OnChange = m.dropRemoved
-	d.member = m
-	if err := d.linkMember(ctx, m); err != nil {
+	rs.member = m
+	if err := rs.linkMember(ctx, m); err != nil {
 		return err
 	}
-	if d.cfg.LinkAddr != "" {
-		return d.openServerListener(ctx)
+	if rs.cfg.LinkAddr != "" {
+		return rs.openServerListener(ctx)
 	}
 	return nil
 }
 
 // linkMember builds the link of a member that has an identity and a tracker, and opens the port of a node.
-func (d *daemon) linkMember(ctx context.Context, m *memberRole) error {
+func (rs *roles) linkMember(ctx context.Context, m *memberRole) error {
 	id := m.identity
-	handlers := d.memberHandlers(id.Member().Role)
+	handlers := rs.memberHandlers(id.Member().Role)
 	if handlers.RPC != nil {
 		handlers.RPC = m.calls.Track(handlers.RPC)
 	}
-	m.dataDir, m.log = d.cfg.DataDir, d.log
+	m.dataDir, m.log = rs.cfg.DataDir, rs.log
 	m.link = link.New(link.Config{
-		Self: id.Member(), Servers: m.servers, Handlers: handlers, Logger: d.log,
-		TLS: id.ClientTLS, AwaitTLS: id.ServerTLS(), Identify: m.tracker.Identify, OnUp: func(string) { d.nudge() },
+		Self: id.Member(), Servers: m.servers, Handlers: handlers, Logger: rs.log,
+		TLS: id.ClientTLS, AwaitTLS: id.ServerTLS(), Identify: m.tracker.Identify, OnUp: func(string) { rs.nudge() },
 	})
 	m.reach = link.NewNodeDialer(link.NodeDialerConfig{Via: m.link, TLS: id.ClientTLS})
 	m.members = clusterv1connect.NewMemberServiceClient(m.link.HTTPClient(), link.BaseURL)
 	m.tracker.OnChange(m.followLeader)
-	if id.Member().Role == types.RoleNode && d.cfg.NodeAddr != "" {
-		return d.openDirect(ctx, m, handlers)
+	if id.Member().Role == types.RoleNode && rs.cfg.NodeAddr != "" {
+		return rs.openDirect(ctx, m, handlers)
 	}
 	return nil
 }
@@ -108,50 +108,50 @@ func (m *memberRole) followLeader(known bool) {
 }
 
 // openServerListener opens the port on which a proxy waits for servers that it cannot dial.
-func (d *daemon) openServerListener(ctx context.Context) error {
-	l, err := listenTCP(ctx, "link-addr", d.cfg.LinkAddr)
+func (rs *roles) openServerListener(ctx context.Context) error {
+	l, err := listenTCP(ctx, "link-addr", rs.cfg.LinkAddr)
 	if err != nil {
 		return err
 	}
-	d.closers = append(d.closers, func() error { _ = l.Close(); return nil }) // already closed if it was served
-	d.member.serverListener = l
+	rs.closers = append(rs.closers, func() error { _ = l.Close(); return nil }) // already closed if it was served
+	rs.member.serverListener = l
 	return nil
 }
 
 // nudge makes the node report immediately after it reconnects to the server.
-func (d *daemon) nudge() {
-	if d.node != nil {
-		d.node.agent.ReportNow()
+func (rs *roles) nudge() {
+	if rs.node != nil {
+		rs.node.agent.ReportNow()
 	}
 }
 
 // memberHandlers returns the handlers for streams that servers and other members open. They can use d.node, because links and listeners
 // start after it is built.
-func (d *daemon) memberHandlers(role types.Role) link.Handlers {
+func (rs *roles) memberHandlers(role types.Role) link.Handlers {
 	if role != types.RoleNode {
-		return link.Handlers{Artifact: upgrades{d}.withAgent(d.withLog(http.NotFoundHandler()))}
+		return link.Handlers{Artifact: upgrades{rs}.withAgent(rs.withLog(http.NotFoundHandler()))}
 	}
 	return link.Handlers{
-		RPC: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { d.node.commands.ServeHTTP(w, r) }),
+		RPC: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { rs.node.commands.ServeHTTP(w, r) }),
 		Guest: func(ctx context.Context, from types.Member, id types.SandboxID, port uint16) (net.Conn, error) {
-			return d.node.dialFor(ctx, from, id, port)
+			return rs.node.dialFor(ctx, from, id, port)
 		},
-		Artifact: upgrades{d}.withAgent(d.withLog(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { d.node.artifacts.ServeHTTP(w, r) }))),
+		Artifact: upgrades{rs}.withAgent(rs.withLog(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { rs.node.artifacts.ServeHTTP(w, r) }))),
 	}
 }
 
 // openDirect opens the port on which other members connect directly to the node.
-func (d *daemon) openDirect(ctx context.Context, m *memberRole, handlers link.Handlers) error {
-	l, err := listenTCP(ctx, "node-addr", d.cfg.NodeAddr)
+func (env *environment) openDirect(ctx context.Context, m *memberRole, handlers link.Handlers) error {
+	l, err := listenTCP(ctx, "node-addr", env.cfg.NodeAddr)
 	if err != nil {
 		return err
 	}
-	d.closers = append(d.closers, func() error { _ = l.Close(); return nil }) // already closed if it was served
+	env.closers = append(env.closers, func() error { _ = l.Close(); return nil }) // already closed if it was served
 	m.direct = l
 	m.listener = link.NewListener(link.ListenerConfig{
-		Node: types.NodeID(m.identity.Member().ID), TLS: m.identity.ServerTLS(), Identify: m.tracker.Identify, Handlers: handlers, Logger: d.log,
+		Node: types.NodeID(m.identity.Member().ID), TLS: m.identity.ServerTLS(), Identify: m.tracker.Identify, Handlers: handlers, Logger: env.log,
 	})
-	asked := d.cfg.NodeAddress
+	asked := env.cfg.NodeAddress
 	if asked == "" {
 		asked = m.choices.Address
 	}
@@ -253,11 +253,11 @@ func (m *memberRole) DialPeer(ctx context.Context, node types.NodeID, address st
 }
 
 // running returns the member's state for the socket handlers of `cloister join` and `cloister leave`.
-func (d *daemon) running() *join.Running {
-	m := &join.Running{DataDir: d.cfg.DataDir, Version: d.version, Identity: d.member.identity, Members: d.member.members, Connected: d.member.link.Connected}
-	m.LinkErr = d.member.link.Err
-	if d.launched != nil {
-		m.Number = d.launched.Number
+func (rs *roles) running() *join.Running {
+	m := &join.Running{DataDir: rs.cfg.DataDir, Version: rs.Version, Identity: rs.member.identity, Members: rs.member.members, Connected: rs.member.link.Connected}
+	m.LinkErr = rs.member.link.Err
+	if rs.launched != nil {
+		m.Number = rs.launched.Number
 	}
 	return m
 }

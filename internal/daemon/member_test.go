@@ -14,7 +14,6 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/auth"
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/daemon/config"
-	"github.com/cloister-dev/cloister/internal/daemon/handover"
 	"github.com/cloister-dev/cloister/internal/daemon/upgrade"
 	"github.com/cloister-dev/cloister/internal/lib/retry"
 	"github.com/cloister-dev/cloister/internal/rpc/leader"
@@ -32,7 +31,7 @@ func TestNodeRejectsADeposedLeader(t *testing.T) {
 		if err = errors.Join(serverErr, nodeErr, err); err != nil {
 			t.Fatal(err)
 		}
-		d := &daemon{cfg: &config.Config{DataDir: t.TempDir(), NodeAddr: "127.0.0.1:0"}, log: log, handover: handover.New(t.TempDir())}
+		d := (&process{settings: &config.Config{DataDir: t.TempDir(), NodeAddr: "127.0.0.1:0"}, log: log}).newRoles()
 		m := &memberRole{identity: node, tracker: leader.Open(filepath.Join(d.cfg.DataDir, termFile), log)}
 		m.tracker.Observe(leader.State{Term: types.Term{Revision: 10}, Leader: port.Addr().String()})
 		if err := d.linkMember(t.Context(), m); err != nil {

@@ -12,33 +12,33 @@ import (
 )
 
 // buildDNS opens the DNS server for the domain, if dns-addr is set.
-func (d *daemon) buildDNS(ctx context.Context) error {
-	if d.cfg.DNSAddr == "" {
+func (rs *roles) buildDNS(ctx context.Context) error {
+	if rs.cfg.DNSAddr == "" {
 		return nil
 	}
-	if d.proxy == nil || d.cfg.Domain == "" {
-		return errdefs.Invalidf("dns-addr %q: the DNS server requires a domain and a proxy on this host: set domain, or remove dns-addr", d.cfg.DNSAddr)
+	if rs.proxy == nil || rs.cfg.Domain == "" {
+		return errdefs.Invalidf("dns-addr %q: the DNS server requires a domain and a proxy on this host: set domain, or remove dns-addr", rs.cfg.DNSAddr)
 	}
-	cfg := dns.Config{Domain: socket.Hostname(d.cfg.Domain), Find: d.resolveName}
-	if d.publicCert != nil {
-		cfg.TXT = d.publicCert.TXT
+	cfg := dns.Config{Domain: socket.Hostname(rs.cfg.Domain), Find: rs.resolveName}
+	if rs.publicCert != nil {
+		cfg.TXT = rs.publicCert.TXT
 	}
-	s, err := dns.Listen(ctx, d.cfg.DNSAddr, cfg)
+	s, err := dns.Listen(ctx, rs.cfg.DNSAddr, cfg)
 	if err != nil {
 		return fmt.Errorf("%w; choose another address with --dns-addr, or run `cloister doctor` to find the process that uses it", err)
 	}
-	d.closers = append(d.closers, s.Close)
-	d.dnsServer = s
+	rs.closers = append(rs.closers, s.Close)
+	rs.dnsServer = s
 	return nil
 }
 
 // resolveName resolves a name under the domain to this host's address on the route to the client. On a joined proxy, the API's name resolves to
 // the reachable servers instead.
-func (d *daemon) resolveName(host string, asker netip.Addr) []netip.Addr {
-	if host == "api" && !d.roles.Server && d.member != nil {
-		servers := d.member.tracker.Reachable()
+func (rs *roles) resolveName(host string, asker netip.Addr) []netip.Addr {
+	if host == "api" && !rs.Roles.Server && rs.member != nil {
+		servers := rs.member.tracker.Reachable()
 		if len(servers) == 0 {
-			servers = d.member.servers()
+			servers = rs.member.servers()
 		}
 		var out []netip.Addr
 		for _, at := range servers {

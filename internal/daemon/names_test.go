@@ -10,7 +10,7 @@ import (
 )
 
 func TestNames(t *testing.T) {
-	d := &daemon{cfg: &config.Config{DNSAddr: "127.0.0.1:0", Domain: "sandbox.example.org:3002"}}
+	d := (&process{settings: &config.Config{DNSAddr: "127.0.0.1:0", Domain: "sandbox.example.org:3002"}}).newRoles()
 	if err := d.buildDNS(t.Context()); !errors.Is(err, errdefs.ErrInvalid) {
 		t.Errorf("without a proxy: %v; want an invalid-setting error", err)
 	}

@@ -21,7 +21,7 @@ func TestRangeMustIncludeRunningVMs(t *testing.T) {
 		{"10.77.0.0/16", "lo", errdefs.ErrConflict},
 		{"10.77.0.0/16", "clo-rebooted", nil},
 	} {
-		d, id := &daemon{cfg: &config.Config{DataDir: t.TempDir(), NetworkRange: tt.networkRange}}, string(types.NewVMID())
+		d, id := &environment{cfg: &config.Config{DataDir: t.TempDir(), NetworkRange: tt.networkRange}}, string(types.NewVMID())
 		dir := d.path("node", "vms", id)
 		record := fmt.Sprintf(`{"id":%q,"name":"web","started":true,"network":{"link":%q,"guest_addr":"10.231.0.3"}}`, id, tt.link)
 		if err := errors.Join(os.MkdirAll(dir, 0o700), os.WriteFile(filepath.Join(dir, "machine.json"), []byte(record), 0o600)); err != nil {

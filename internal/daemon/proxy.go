@@ -31,49 +31,49 @@ type proxyRole struct {
 	*server.Server
 }
 
-func (d *daemon) buildProxy(context.Context) error {
-	p, local := &proxyRole{}, &d.handover.Local
+func (rs *roles) buildProxy(context.Context) error {
+	p, local := &proxyRole{}, &rs.listeners.handover.Local
 	cfg := proxy.Config{
-		Domain: d.cfg.Domain, PublicHosts: publicHosts(d.cfg), Logger: d.log, Registerer: d.metrics,
-		HTTP1: d.cfg.ProxyHTTP1, Ready: d.isReady, TrustedProxies: d.cfg.TrustedRanges(), IsolatePaths: d.cfg.IsolatePaths != "never",
+		Domain: rs.cfg.Domain, PublicHosts: publicHosts(rs.cfg), Logger: rs.log, Registerer: rs.metrics,
+		HTTP1: rs.cfg.ProxyHTTP1, Ready: rs.isReady, TrustedProxies: rs.cfg.TrustedRanges(), IsolatePaths: rs.cfg.IsolatePaths != "never",
 	}
 	// Behind a reverse proxy, a remote browser's request can name the loopback address too.
-	if u, err := url.Parse(d.cfg.PublicProxyURL); err == nil && reachableViaLocalhost(u.Hostname()) && d.cfg.IsolatePaths == "auto" && d.cfg.Domain == "" {
+	if u, err := url.Parse(rs.cfg.PublicProxyURL); err == nil && reachableViaLocalhost(u.Hostname()) && rs.cfg.IsolatePaths == "auto" && rs.cfg.Domain == "" {
 		cfg.LoopbackDomain = localca.Domain
 	}
-	if d.cfg.OTLPEndpoint != "" {
+	if rs.cfg.OTLPEndpoint != "" {
 		cfg.Trace = func(ctx context.Context, method string, field func(string) string) (context.Context, func(int)) {
 			return telemetry.SpanOf(ctx, "proxy "+method, method, field)
 		}
 	}
-	if d.server != nil {
-		p.Server = d.server.Server
-		local.Router, local.Dialer, local.Signatures = p.Router(), d.server.clients, p.Routing
+	if rs.server != nil {
+		p.Server = rs.server.Server
+		local.Router, local.Dialer, local.Signatures = p.Router(), rs.server.clients, p.Routing
 	} else {
-		if p.member = d.member; d.group != nil {
-			p.member = d.group.proxy
+		if p.member = rs.member; rs.group != nil {
+			p.member = rs.group.proxy
 		}
 		table, err := routetable.New(routetable.Config{
-			Server: proxyv1connect.NewRouteServiceClient(p.member.link.HTTPClient(), link.BaseURL), Logger: d.log, Registerer: d.metrics,
-			Self:      func() routetable.Self { return d.proxySelf(p.handler) },
-			Listeners: func() []string { return ownListeners(d.cfg) },
+			Server: proxyv1connect.NewRouteServiceClient(p.member.link.HTTPClient(), link.BaseURL), Logger: rs.log, Registerer: rs.metrics,
+			Self:      func() routetable.Self { return rs.proxySelf(p.handler) },
+			Listeners: func() []string { return ownListeners(rs.cfg) },
 		})
 		if err != nil {
 			return fmt.Errorf("build routing table: %w", err)
 		}
 		p.table = table
-		local.Router, local.Sync, local.Dialer, local.Signatures = table, table.Sync, remoteGuests{table, p.member.reach, d.node}, table
-		cfg.Sync = d.handover.Sync
+		local.Router, local.Sync, local.Dialer, local.Signatures = table, table.Sync, remoteGuests{table, p.member.reach, rs.node}, table
+		cfg.Sync = rs.listeners.handover.Sync
 	}
-	if d.node != nil {
-		local.Node = d.node.agent
+	if rs.node != nil {
+		local.Node = rs.node.agent
 	}
-	cfg.Router, cfg.Dialer, cfg.Signatures = d.handover, d.handover, d.handover
+	cfg.Router, cfg.Dialer, cfg.Signatures = rs.listeners.handover, rs.listeners.handover, rs.listeners.handover
 	var err error
 	if p.handler, err = proxy.New(cfg); err != nil {
 		return fmt.Errorf("build proxy: %w", err)
 	}
-	d.proxy, d.traffic = p, p.handler
+	rs.proxy, rs.traffic = p, p.handler
 	return nil
 }
 

@@ -11,22 +11,22 @@ import (
 )
 
 // addQEMUEngine enables the qemu sandbox engine if the host has what it needs.
-func (d *daemon) addQEMUEngine(ctx context.Context, n *nodeRole, cfg *agent.Config, deps *agent.Deps) error {
+func (env *environment) addQEMUEngine(ctx context.Context, n *nodeRole, cfg *agent.Config, deps *agent.Deps) error {
 	tools, err := n.vms.Tools()
 	if err != nil {
 		cfg.LacksEngine(types.EngineQEMU.NodeCapability(), err)
 		return nil
 	}
-	first, err := d.binaries.agent(ctx)
+	first, err := env.binaries.agent(ctx)
 	if err != nil {
 		return err
 	}
 	e, err := qemu.New(qemu.Config{
-		Root: d.path("node", "qemu"), Program: tools.QEMU, Hardware: tools.Hardware, KVM: tools.Accel == vmm.AccelKVM,
-		Kernels: d.cfg.KernelDir, InitBinary: first, Groups: n.engine.Groups(), Logger: d.log, MayEmulate: n.emulation.check,
+		Root: env.path("node", "qemu"), Program: tools.QEMU, Hardware: tools.Hardware, KVM: tools.Accel == vmm.AccelKVM,
+		Kernels: env.cfg.KernelDir, InitBinary: first, Groups: n.engine.Groups(), Logger: env.log, MayEmulate: n.emulation.check,
 	})
 	if err != nil {
-		d.log.InfoContext(ctx, "the qemu sandbox engine is unavailable on this node", slog.Any("err", err))
+		env.log.InfoContext(ctx, "the qemu sandbox engine is unavailable on this node", slog.Any("err", err))
 		cfg.LacksEngine(types.EngineQEMU.NodeCapability(), err)
 		return nil
 	}

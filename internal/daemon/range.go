@@ -28,18 +28,18 @@ func CheckRange(ctx context.Context, cfg *config.Config) error {
 }
 
 // chooseOverlay gives a new cluster another overlay-range if this host uses addresses of the default one.
-func (d *daemon) chooseOverlay(ctx context.Context) error {
-	d.cfg.LoadOverlay()
-	if !d.roles.Server {
+func (env *environment) chooseOverlay(ctx context.Context) error {
+	env.cfg.LoadOverlay()
+	if !env.Roles.Server {
 		return nil
 	}
-	free := plannedOverlay(d.cfg)
-	if free == d.cfg.Overlay() {
+	free := plannedOverlay(env.cfg)
+	if free == env.cfg.Overlay() {
 		return nil
 	}
-	d.log.InfoContext(ctx, "the default overlay-range is in use on this host; chose another", slog.String("range", free.String()))
-	d.cfg.OverlayRange = free.String()
-	return config.StoreOverlay(d.cfg.DataDir, d.cfg.OverlayRange)
+	env.log.InfoContext(ctx, "the default overlay-range is in use on this host; chose another", slog.String("range", free.String()))
+	env.cfg.OverlayRange = free.String()
+	return config.StoreOverlay(env.cfg.DataDir, env.cfg.OverlayRange)
 }
 
 // plannedOverlay returns the overlay-range of the host's cluster, or the one that a new cluster would get. The alternatives avoid

@@ -34,7 +34,7 @@ import (
 type serverRole struct {
 	*server.Server
 
-	host    *daemon
+	host    *roles
 	store   *store.Store
 	files   *serverFiles
 	cluster *clusterRole
@@ -65,51 +65,51 @@ type planeConfig struct {
 }
 
 // buildSingleServer builds the control plane of a cluster's only server.
-func (d *daemon) buildSingleServer(ctx context.Context) error {
-	if err := join.CheckNotMember(d.cfg.DataDir); err != nil {
+func (rs *roles) buildSingleServer(ctx context.Context) error {
+	if err := join.CheckNotMember(rs.cfg.DataDir); err != nil {
 		return err
 	}
-	st, err := store.Open(ctx, store.Config{Dir: datadir.StoreDir(d.cfg.DataDir), Logger: d.log})
+	st, err := store.Open(ctx, store.Config{Dir: datadir.StoreDir(rs.cfg.DataDir), Logger: rs.log})
 	if err != nil {
 		return fmt.Errorf("open store: %w", err)
 	}
-	d.closers = append(d.closers, st.Close)
+	rs.closers = append(rs.closers, st.Close)
 	if err := checkBucketSentry(ctx, st); err != nil {
 		return err
 	}
-	files, err := d.openServerFiles(ctx, st, false)
+	files, err := rs.openServerFiles(ctx, st, false)
 	if err != nil {
 		return err
 	}
-	d.closers = append(d.closers, files.history.Close)
-	cfg := planeConfig{store: st, files: files, metrics: d.metrics, writer: files.history, self: d.describeSingleServer}
+	rs.closers = append(rs.closers, files.history.Close)
+	cfg := planeConfig{store: st, files: files, metrics: rs.metrics, writer: files.history, self: rs.describeSingleServer}
 	clusterID, err := st.ClusterID(ctx)
 	if err != nil {
 		return fmt.Errorf("read the cluster ID: %w", err)
 	}
 	cfg.id = clusterID[:serverIDLen]
-	if cfg.term.Era, err = st.Era(ctx); err == nil && restore.IsPending(d.path("server")) {
+	if cfg.term.Era, err = st.Era(ctx); err == nil && restore.IsPending(rs.path("server")) {
 		cfg.term.Era, err = st.BeginEra(ctx, time.Now()) // members then reject the server from before the restore
 		err = errors.Join(err, files.history.BeginEra(ctx, cfg.term.Era))
 	}
 	if err != nil {
 		return fmt.Errorf("read the era: %w", err)
 	}
-	if d.server, err = d.newServer(ctx, &cfg); err != nil {
+	if rs.server, err = rs.newServer(ctx, &cfg); err != nil {
 		return err
 	}
-	d.leading.Store(d.server)
-	d.closers = append(d.closers, d.server.cluster.close)
-	if expected, err := d.server.membersExpected(ctx); err != nil || !expected {
+	rs.leading.Store(rs.server)
+	rs.closers = append(rs.closers, rs.server.cluster.close)
+	if expected, err := rs.server.membersExpected(ctx); err != nil || !expected {
 		return err
 	}
-	return d.server.cluster.Open(ctx)
+	return rs.server.cluster.Open(ctx)
 }
 
 // newServer builds a control plane. It starts no goroutines and opens no ports.
-func (d *daemon) newServer(ctx context.Context, plane *planeConfig) (s *serverRole, err error) {
-	s = &serverRole{host: d, store: plane.store, files: plane.files, metrics: plane.metrics, clients: &nodeClients{}}
-	if s.cluster, err = d.newCluster(ctx, plane); err != nil {
+func (rs *roles) newServer(ctx context.Context, plane *planeConfig) (s *serverRole, err error) {
+	s = &serverRole{host: rs, store: plane.store, files: plane.files, metrics: plane.metrics, clients: &nodeClients{}}
+	if s.cluster, err = rs.newCluster(ctx, plane); err != nil {
 		return nil, err
 	}
 	cfg, err := s.config(ctx, plane)
@@ -119,32 +119,32 @@ func (d *daemon) newServer(ctx context.Context, plane *planeConfig) (s *serverRo
 	if s.Server, err = server.New(ctx, cfg); err != nil {
 		return nil, fmt.Errorf("build server: %w", err)
 	}
-	s.Templates.BaseSources = d.cfg.BaseSources
+	s.Templates.BaseSources = rs.cfg.BaseSources
 	if plane.leader != nil {
 		plane.leader.Feed = replication.NewFeed(s.Cluster.Index)
 	}
 	s.Servers = servers.New(servers.Config{
-		Cluster: s.Cluster, Store: s.store, Nodes: s.Nodes, Self: plane.self, ReadToken: s.cluster.ca.ReadToken, Grow: d.grow, Leader: plane.leader,
-		ChosenOverlay: d.cfg.ChosenOverlay(), NeedsApproval: d.cfg.ApproveServers,
+		Cluster: s.Cluster, Store: s.store, Nodes: s.Nodes, Self: plane.self, ReadToken: s.cluster.ca.ReadToken, Grow: rs.grow, Leader: plane.leader,
+		ChosenOverlay: rs.cfg.ChosenOverlay(), NeedsApproval: rs.cfg.ApproveServers,
 	})
-	s.Membership.SetChosenOverlay(d.cfg.ChosenOverlay())
-	s.Membership.SetKubernetes(d.inPod)
+	s.Membership.SetChosenOverlay(rs.cfg.ChosenOverlay())
+	s.Membership.SetKubernetes(rs.InPod)
 	s.APIKeys.UseServers(s.Servers)
 	s.metrics.MustRegister(s.Servers.Collector(), s.Nodes.Collector())
-	s.expiry, s.logs = newExpiryLoop(d.cfg, s.Server, d.log, s.metrics), newClusterLogs(s)
+	s.expiry, s.logs = newExpiryLoop(rs.cfg, s.Server, rs.log, s.metrics), newClusterLogs(s)
 	if s.backups, err = s.newBackups(ctx); err != nil {
 		return nil, err
 	}
-	if d.cfg.ACME {
-		if s.issuer, err = acme.NewIssuer(d.cfg, s.store.Documents(acme.DocumentKind), d.log); err != nil {
+	if rs.cfg.ACME {
+		if s.issuer, err = acme.NewIssuer(rs.cfg, s.store.Documents(acme.DocumentKind), rs.log); err != nil {
 			return nil, err
 		}
 		s.issuer.OnFailure = func(ctx context.Context, reason string) {
 			s.Cluster.Emit(ctx, cluster.Event{Type: "certificate_failed", Message: "cannot obtain or renew the public certificate: " + reason})
 		}
 	}
-	if d.cfg.ACME || d.cfg.TLSCert != "" {
-		s.PublicCertificate = d.describePublicCertificate
+	if rs.cfg.ACME || rs.cfg.TLSCert != "" {
+		s.PublicCertificate = rs.describePublicCertificate
 	}
 	s.Logs, s.Backups = s.logs, s.backups
 	return s, s.buildHub(ctx)
@@ -152,11 +152,11 @@ func (d *daemon) newServer(ctx context.Context, plane *planeConfig) (s *serverRo
 
 // config returns the configuration of the control plane.
 func (s *serverRole) config(ctx context.Context, plane *planeConfig) (server.Config, error) {
-	d, st := s.host, s.store
-	policy, policyErr := d.cfg.SchedulerPolicy()
-	grants, grantsErr := d.cfg.Grants()
-	classes, classesErr := d.cfg.Classes()
-	sentries, sentriesErr := d.trustedSentries(ctx, st)
+	rs, st := s.host, s.store
+	policy, policyErr := rs.cfg.SchedulerPolicy()
+	grants, grantsErr := rs.cfg.Grants()
+	classes, classesErr := rs.cfg.Classes()
+	sentries, sentriesErr := rs.trustedSentries(ctx, st)
 	format, err := st.Format(ctx)
 	if err = errors.Join(policyErr, grantsErr, classesErr, sentriesErr, err); err != nil {
 		return server.Config{}, err
@@ -164,14 +164,14 @@ func (s *serverRole) config(ctx context.Context, plane *planeConfig) (server.Con
 	cfg := server.Config{
 		Store: st, Templates: st, Nodes: st, Settings: st, Policies: st, Pins: st, Secrets: st, Presences: st.MemberRecords, Keys: apikeys.Keyring{Store: st},
 		Agents: s.clients, NodeFiles: s.clients.files, DialGuest: s.clients.DialGuest, VMClients: s.clients.vmService,
-		NetworkRange: d.cfg.Overlay(), NetworksPreallocate: d.launched != nil, NetworksUnencrypted: d.cfg.OverlayPlain, StorageClasses: classes,
-		VMSSHAddress: sshGatewayAddress(d.cfg), ImageDir: d.path("server", "images"), ConvertImage: vmm.Converter(d.path("server", "convert")), DebianImage: d.makeDebianDisk,
-		ReadImageHead: vmm.HeadReader(d.path("server", "convert")),
-		Provider:      ssoProvider(d.cfg), Grants: grants, Log: d.log, Limits: d.limits(), Policy: *cmp.Or(d.policy.Load(), &policy), About: d.about(sentries),
+		NetworkRange: rs.cfg.Overlay(), NetworksPreallocate: rs.launched != nil, NetworksUnencrypted: rs.cfg.OverlayPlain, StorageClasses: classes,
+		VMSSHAddress: sshGatewayAddress(rs.cfg), ImageDir: rs.path("server", "images"), ConvertImage: vmm.Converter(rs.path("server", "convert")), DebianImage: rs.makeDebianDisk,
+		ReadImageHead: vmm.HeadReader(rs.path("server", "convert")),
+		Provider:      ssoProvider(rs.cfg), Grants: grants, Log: rs.log, Limits: rs.limits(), Policy: *cmp.Or(rs.policy.Load(), &policy), About: rs.about(sentries),
 		History: events{s.files.history, plane.writer}, Records: s.files.history, Usage: usage{s.files.history, plane.writer},
-		Authority: s.cluster.ca, Gate: s.cluster, CertificateTTL: d.cfg.CertificateLife, CertificateGrace: orNone(d.cfg.CertificateGrace), DialedProxies: s.cluster.proxies,
-		Dir: d.path("server"), UploadDir: d.path("server", "uploads"), Webhooks: webhook.Dir(d.path("server", "webhooks")), Reserved: reservedDestinations(d.cfg), Outbound: outboundRules(d.cfg),
-		SSHServer: d.binaries.sshServer,
+		Authority: s.cluster.ca, Gate: s.cluster, CertificateTTL: rs.cfg.CertificateLife, CertificateGrace: orNone(rs.cfg.CertificateGrace), DialedProxies: s.cluster.proxies,
+		Dir: rs.path("server"), UploadDir: rs.path("server", "uploads"), Webhooks: webhook.Dir(rs.path("server", "webhooks")), Reserved: reservedDestinations(rs.cfg), Outbound: outboundRules(rs.cfg),
+		SSHServer: rs.binaries.sshServer,
 	}
 	if format >= store.FormatDocuments {
 		cfg.Webhooks, cfg.Replicated = st.Documents(webhookDocuments), true
@@ -196,21 +196,21 @@ const (
 )
 
 // limits returns the server's limits.
-func (d *daemon) limits() cluster.Limits {
+func (env *environment) limits() cluster.Limits {
 	return cluster.Limits{
-		MaxTimeout:        d.cfg.MaxTimeout,
-		EventRetention:    d.cfg.EventRetention,
-		DefaultResources:  defaultResources(d.cfg),
-		SuspectAfter:      d.cfg.SuspectAfter(),
-		DownAfter:         d.cfg.NodeDownAfter,
-		SnapshotReplicas:  d.cfg.SnapshotReplicas,
-		Bucket:            d.cfg.S3Bucket != "",
-		ImageDirs:         d.cfg.ImageDirs,
-		ReservedDisk:      int64(d.cfg.ReservedDisk),
-		TemplatePlacement: d.cfg.PlacementCount(),
-		DefaultEngine:     d.cfg.DefaultEngine,
-		RequireKVM:        d.cfg.RequireKVM,
-		ShareEmulation:    d.cfg.SharesEmulation(),
+		MaxTimeout:        env.cfg.MaxTimeout,
+		EventRetention:    env.cfg.EventRetention,
+		DefaultResources:  defaultResources(env.cfg),
+		SuspectAfter:      env.cfg.SuspectAfter(),
+		DownAfter:         env.cfg.NodeDownAfter,
+		SnapshotReplicas:  env.cfg.SnapshotReplicas,
+		Bucket:            env.cfg.S3Bucket != "",
+		ImageDirs:         env.cfg.ImageDirs,
+		ReservedDisk:      int64(env.cfg.ReservedDisk),
+		TemplatePlacement: env.cfg.PlacementCount(),
+		DefaultEngine:     env.cfg.DefaultEngine,
+		RequireKVM:        env.cfg.RequireKVM,
+		ShareEmulation:    env.cfg.SharesEmulation(),
 	}
 }
 
@@ -260,9 +260,9 @@ func orNone(grace time.Duration) time.Duration {
 }
 
 // about returns the information that the server reports about itself.
-func (d *daemon) about(sentries []string) cluster.About {
+func (rs *roles) about(sentries []string) cluster.About {
 	return cluster.About{
-		Version: d.version, APIURL: d.cfg.PublicAPIURL, ProxyURL: d.cfg.PublicProxyURL, BrowserURL: d.cfg.BrowserURL(), Domain: d.cfg.Domain,
-		Sentries: sentries, Ready: d.ready.Load,
+		Version: rs.Version, APIURL: rs.cfg.PublicAPIURL, ProxyURL: rs.cfg.PublicProxyURL, BrowserURL: rs.cfg.BrowserURL(), Domain: rs.cfg.Domain,
+		Sentries: sentries, Ready: rs.ready.Load,
 	}
 }

@@ -22,16 +22,16 @@ type serverFiles struct {
 
 // openServerFiles opens the history and the audit log, whose head is in st. The caller must close the history. A failure to write the
 // audit log raises an event and does not block requests.
-func (d *daemon) openServerFiles(ctx context.Context, st *store.Store, replicated bool) (*serverFiles, error) {
+func (rs *roles) openServerFiles(ctx context.Context, st *store.Store, replicated bool) (*serverFiles, error) {
 	hist, err := history.Open(ctx, history.Config{
-		Path: d.path("server", "history.db"), Logger: d.log, MaxAge: d.cfg.EventRetention, MaxEvents: int64(d.cfg.MaxEvents), Replicated: replicated,
+		Path: rs.path("server", "history.db"), Logger: rs.log, MaxAge: rs.cfg.EventRetention, MaxEvents: int64(rs.cfg.MaxEvents), Replicated: replicated,
 	})
 	if err != nil {
 		return nil, fmt.Errorf("open history: %w", err)
 	}
 	log, err := audit.Open(ctx, audit.Config{
-		Dir: d.path("server", "audit"), Heads: st, Log: d.log, Metrics: d.metrics, Replicated: replicated,
-		MaxAge: d.cfg.AuditRetention, MaxBytes: int64(d.cfg.AuditSize), To: d.cfg.AuditTo, OnWriteError: d.reportAuditHealth,
+		Dir: rs.path("server", "audit"), Heads: st, Log: rs.log, Metrics: rs.metrics, Replicated: replicated,
+		MaxAge: rs.cfg.AuditRetention, MaxBytes: int64(rs.cfg.AuditSize), To: rs.cfg.AuditTo, OnWriteError: rs.reportAuditHealth,
 	})
 	if err != nil {
 		return nil, errors.Join(err, hist.Close())
@@ -39,12 +39,12 @@ func (d *daemon) openServerFiles(ctx context.Context, st *store.Store, replicate
 	return &serverFiles{hist, log}, nil
 }
 
-func (d *daemon) reportAuditHealth(ctx context.Context, why error) {
+func (rs *roles) reportAuditHealth(ctx context.Context, why error) {
 	e := cluster.Event{Type: "audit_kept", Message: "audit records are being written again"}
 	if why != nil {
 		e = cluster.Event{Type: "audit_failing", Message: "cannot write audit records; they are buffered in memory: " + why.Error()}
 	}
-	if s := d.leading.Load(); s != nil {
+	if s := rs.leading.Load(); s != nil {
 		s.Cluster.Emit(ctx, e)
 	}
 }

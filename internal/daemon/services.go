@@ -76,8 +76,8 @@ type serviceFollower struct {
 }
 
 // followServices applies the stored services. Call it before the node adopts its sandboxes.
-func (d *daemon) followServices(ctx context.Context, n *nodeRole) {
-	f := &serviceFollower{NodeServiceClient: n.uplink.NodeServiceClient, cfg: d.cfg, network: n.network, path: d.path("node", "services.json"), log: d.log}
+func (env *environment) followServices(ctx context.Context, n *nodeRole) {
+	f := &serviceFollower{NodeServiceClient: n.uplink.NodeServiceClient, cfg: env.cfg, network: n.network, path: env.path("node", "services.json"), log: env.log}
 	n.uplink.NodeServiceClient = f
 	var stored serviceList
 	text, err := os.ReadFile(f.path)
@@ -88,7 +88,7 @@ func (d *daemon) followServices(ctx context.Context, n *nodeRole) {
 		err = f.apply(ctx, stored)
 	}
 	if err != nil && !errors.Is(err, os.ErrNotExist) {
-		d.log.WarnContext(ctx, "private services stay closed until the server responds", slog.Any("err", err))
+		env.log.WarnContext(ctx, "private services stay closed until the server responds", slog.Any("err", err))
 	}
 }
 

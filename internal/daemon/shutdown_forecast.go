@@ -16,13 +16,13 @@ import (
 )
 
 // serveForecast reports what a shutdown of the host would lose.
-func (d *daemon) serveForecast(w http.ResponseWriter, r *http.Request) {
-	f := d.node.agent.PredictShutdown()
-	out := client.Shutdown{Sandboxes: f.Sandboxes, VMs: d.runningVMs(), FilesOnly: f.FilesOnly, Unsaved: f.Unsaved}
+func (rs *roles) serveForecast(w http.ResponseWriter, r *http.Request) {
+	f := rs.node.agent.PredictShutdown()
+	out := client.Shutdown{Sandboxes: f.Sandboxes, VMs: rs.runningVMs(), FilesOnly: f.FilesOnly, Unsaved: f.Unsaved}
 	problem := func(detail, remedy string) {
 		out.Problems = append(out.Problems, client.HostProblem{Check: "shutdown", Detail: detail, Remedy: remedy})
 	}
-	if detail, remedy := d.unwatched(r.Context()); detail != "" {
+	if detail, remedy := rs.unwatched(r.Context()); detail != "" {
 		problem(detail, remedy)
 	}
 	if unit := systemd.Of(r.Context(), os.Getpid()); unit != "" && !strings.Contains(unit.Property(r.Context(), "After"), "remote-fs.target") {
@@ -31,17 +31,17 @@ func (d *daemon) serveForecast(w http.ResponseWriter, r *http.Request) {
 	}
 	if f.FilesOnly+f.Unsaved > 0 {
 		problem(fmt.Sprintf("a shutdown needs about %s of disk space, and %s are free: %d of %d sandboxes would lose their processes, and %d their files",
-			types.FormatBytes(f.Bytes), types.FormatBytes(d.disk.Free()), f.FilesOnly+f.Unsaved, f.Sandboxes, f.Unsaved), "free disk space, or drain the node before a shutdown")
+			types.FormatBytes(f.Bytes), types.FormatBytes(rs.disk.Free()), f.FilesOnly+f.Unsaved, f.Sandboxes, f.Unsaved), "free disk space, or drain the node before a shutdown")
 	}
-	if limit := d.cfg.ShutdownDeadline; limit > 0 && f.Time > limit {
+	if limit := rs.cfg.ShutdownDeadline; limit > 0 && f.Time > limit {
 		problem(fmt.Sprintf("the saves can take %s, and shutdown-deadline is %s: sandboxes may lose their processes", f.Time.Round(time.Second), limit),
 			"raise shutdown-deadline, or drain the node before a shutdown")
 	}
 	_ = httpio.JSON(w, http.StatusOK, out) // the client may have disconnected
 }
 
-func (d *daemon) runningVMs() (n int) {
-	machines, _ := d.node.vms.List()
+func (rs *roles) runningVMs() (n int) {
+	machines, _ := rs.node.vms.List()
 	for i := range machines {
 		if machines[i].Status.State == types.VMRunning {
 			n++
@@ -51,9 +51,9 @@ func (d *daemon) runningVMs() (n int) {
 }
 
 // unwatched returns why a shutdown of the host saves nothing, or "".
-func (d *daemon) unwatched(ctx context.Context) (detail, remedy string) {
+func (env *environment) unwatched(ctx context.Context) (detail, remedy string) {
 	const loses, byHand = "a reboot loses the running sandboxes, because ", "`cloister down --save` before each reboot"
-	switch watch := d.shutdownWatch(ctx); {
+	switch watch := env.shutdownWatch(ctx); {
 	case watch == datadir.WatchActive:
 		return "", ""
 	case watch == datadir.WatchDisabled:

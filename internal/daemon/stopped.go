@@ -20,40 +20,41 @@ import (
 )
 
 // Stopped gives package maintenance the components of a daemon that is not running. It holds the data directory's lock until Close.
-type Stopped struct{ daemon *daemon }
+type Stopped struct{ roles *roles }
 
 // OpenStopped locks a data directory. It returns ErrConflict while a daemon is running on it.
 func OpenStopped(ctx context.Context, cfg *config.Config, opt Options) (*Stopped, error) {
-	d, err := newDaemon(cfg, opt)
+	p, err := newProcess(cfg, opt)
 	if err != nil {
 		return nil, err
 	}
-	if d.lock, err = datadir.Acquire(ctx, cfg.DataDir, opt.Version); err != nil {
+	if p.lock, err = datadir.Acquire(ctx, cfg.DataDir, opt.Version); err != nil {
 		return nil, err
 	}
-	d.disk = newDisk(d.cfg, d.cfg.NodeName, d.log)
-	return &Stopped{d}, nil
+	rs := p.newRoles()
+	rs.disk = newDisk(rs.cfg, rs.cfg.NodeName, rs.log)
+	return &Stopped{rs}, nil
 }
 
 // Close releases the lock.
-func (s *Stopped) Close() { s.daemon.lock.Release() }
+func (s *Stopped) Close() { s.roles.lock.Release() }
 
 // Log returns the logger that the settings select.
-func (s *Stopped) Log() *slog.Logger { return s.daemon.log }
+func (s *Stopped) Log() *slog.Logger { return s.roles.log }
 
 // Disk returns the storage of the node's directory.
 func (s *Stopped) Disk() (loopfs.Disk, error) {
-	return loopfs.Of(storageSettings(s.daemon.cfg), s.daemon.log)
+	return loopfs.Of(storageSettings(s.roles.cfg), s.roles.log)
 }
 
 // NodeID returns the ID of the data directory's node, or "" if it has none.
 func (s *Stopped) NodeID(ctx context.Context) (types.NodeID, error) {
-	return datadir.NodeID(ctx, s.daemon.cfg.DataDir, s.daemon.lock.Holder.Node)
+	return datadir.NodeID(ctx, s.roles.cfg.DataDir, s.roles.lock.Holder.Node)
 }
 
 // OpenReplicaFiles opens the history and the audit log of one of several servers. The caller must close the history.
 func (s *Stopped) OpenReplicaFiles(ctx context.Context, st *store.Store) (*history.History, *audit.Log, error) {
-	files, err := s.daemon.openServerFiles(ctx, st, true)
+	files, err := s.roles.openServerFiles(ctx, st, true)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -61,44 +62,44 @@ func (s *Stopped) OpenReplicaFiles(ctx context.Context, st *store.Store) (*histo
 }
 
 // RemoveTerm deletes the highest term that a server's node and proxy have seen.
-func (s *Stopped) RemoveTerm() error { return os.Remove(s.daemon.path("server", termFile)) }
+func (s *Stopped) RemoveTerm() error { return os.Remove(s.roles.path("server", termFile)) }
 
 // ReleaseNodeDir stops the processes that outlive the daemon, such as warm sandboxes, and unmounts volumes. The next start recreates them.
 func (s *Stopped) ReleaseNodeDir(ctx context.Context, id types.NodeID) error {
-	parts, err := s.daemon.nodeParts(ctx, id, 0)
+	parts, err := s.roles.nodeParts(ctx, id, 0)
 	if err != nil {
 		return err
 	}
 	defer parts.network.Close()
-	if err := s.daemon.purgeEngines(ctx, parts); err != nil {
+	if err := s.roles.purgeEngines(ctx, parts); err != nil {
 		return fmt.Errorf("stop warm sandboxes: %w", err)
 	}
 	if err := parts.network.Purge(ctx); err != nil {
 		return fmt.Errorf("remove networks: %w", err)
 	}
-	return volume.Unmount(s.daemon.path("node", "volumes"))
+	return volume.Unmount(s.roles.path("node", "volumes"))
 }
 
 // PurgeNode deletes the node's host resources: guests, their networks and cgroups, volumes and partial images.
 func (s *Stopped) PurgeNode(ctx context.Context, id types.NodeID) error {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Minute)
 	defer cancel()
-	parts, err := s.daemon.nodeParts(ctx, id, 0)
+	parts, err := s.roles.nodeParts(ctx, id, 0)
 	if err != nil {
 		return err
 	}
 	defer parts.network.Close()
-	if err := s.daemon.purgeEngines(ctx, parts); err != nil {
+	if err := s.roles.purgeEngines(ctx, parts); err != nil {
 		return fmt.Errorf("kill sandboxes: %w", err)
 	}
-	volumes := volume.Config{Node: id, Dir: s.daemon.path("node", "volumes"), Dirs: s.daemon.cfg.StorageDirs, Plugins: s.daemon.cfg.StoragePlugins, Disk: s.daemon.disk, Log: s.daemon.log}
-	if err := errors.Join(netfs.UnmountAll(storageMounts(s.daemon.cfg.DataDir)), volume.Purge(ctx, volumes)); err != nil {
+	volumes := volume.Config{Node: id, Dir: s.roles.path("node", "volumes"), Dirs: s.roles.cfg.StorageDirs, Plugins: s.roles.cfg.StoragePlugins, Disk: s.roles.disk, Log: s.roles.log}
+	if err := errors.Join(netfs.UnmountAll(storageMounts(s.roles.cfg.DataDir)), volume.Purge(ctx, volumes)); err != nil {
 		return fmt.Errorf("remove volumes: %w", err)
 	}
 	if err := parts.network.Purge(ctx); err != nil {
 		return fmt.Errorf("remove networks: %w", err)
 	}
-	images, err := s.daemon.imageStore(ctx)
+	images, err := s.roles.imageStore(ctx)
 	if err != nil {
 		return err
 	}

@@ -22,11 +22,11 @@ func storageSettings(cfg *config.Config) loopfs.Settings {
 }
 
 // openStorage prepares the node's directory.
-func (d *daemon) openStorage(ctx context.Context) error {
-	if err := loopfs.Prepare(ctx, storageSettings(d.cfg), d.log, func() { d.notify(Event{Step: "creating the storage image"}) }); err != nil {
+func (env *environment) openStorage(ctx context.Context) error {
+	if err := loopfs.Prepare(ctx, storageSettings(env.cfg), env.log, func() { env.notify(Event{Step: "creating the storage image"}) }); err != nil {
 		return err
 	}
-	return datadir.CheckExecutable(d.path("node"), "data-dir")
+	return datadir.CheckExecutable(env.path("node"), "data-dir")
 }
 
 // noexecFindings reports a node directory from which no program can run. A storage image has its own mount options.

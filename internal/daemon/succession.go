@@ -38,51 +38,58 @@ type succession struct {
 // isDetached reports whether a command has started this daemon in the background.
 func isDetached() bool { return slices.Contains(os.Args, "--"+EventsFlag) }
 
-// serveReload replaces this process with one of the installed binary, and responds when that is ready or has failed.
-func (d *daemon) serveReload(w http.ResponseWriter, r *http.Request) {
+// serveReload replaces this process with one of the installed binary, and responds when that is ready or has failed. rs got the request.
+func (p *process) serveReload(w http.ResponseWriter, r *http.Request, rs *roles) {
 	timeout, _ := time.ParseDuration(r.URL.Query().Get("timeout")) // 0 after an error
-	var result upgrade.ReloadResult
-	if d.predecessor.Waits() || !d.reloading.CompareAndSwap(false, true) {
-		result.Error = "another reload is in progress"
-	} else {
-		if result.Obstacle = d.reloadObstacle(r.Context()); result.Obstacle == "" {
-			if err := d.startSuccessor(r.Context(), cmp.Or(max(timeout, 0), upgrade.DefaultTimeout)); err != nil {
-				d.log.ErrorContext(r.Context(), "not reloaded; the previous binary and settings remain in effect", slog.Any("err", err))
-				result.Error = err.Error()
-			}
-		}
-		d.reloading.Store(d.leaving.Load() != nil)
-	}
 	w.Header().Set("Connection", "close")
-	_ = httpio.JSON(w, http.StatusOK, result) // the client may have disconnected
+	_ = httpio.JSON(w, http.StatusOK, p.reload(r.Context(), rs, cmp.Or(max(timeout, 0), upgrade.DefaultTimeout))) // the client may have disconnected
+}
+
+func (p *process) reload(ctx context.Context, rs *roles, timeout time.Duration) upgrade.ReloadResult {
+	busy := upgrade.ReloadResult{Error: "another reload is in progress"}
+	if !p.reloading.TryLock() {
+		return busy
+	}
+	defer p.reloading.Unlock()
+	if p.Predecessor.Waits() || rs.listeners.leaving.Load() != nil {
+		return busy
+	}
+	if obstacle := rs.reloadObstacle(ctx); obstacle != "" {
+		return upgrade.ReloadResult{Obstacle: obstacle}
+	}
+	if err := p.startSuccessor(ctx, rs, timeout); err != nil {
+		p.log.ErrorContext(ctx, "not reloaded; the previous binary and settings remain in effect", slog.Any("err", err))
+		return upgrade.ReloadResult{Error: err.Error()}
+	}
+	return upgrade.ReloadResult{}
 }
 
 // reloadObstacle returns why this daemon cannot reload, or "". Whatever supervises it must be able to follow a new process.
-func (d *daemon) reloadObstacle(ctx context.Context) string {
+func (rs *roles) reloadObstacle(ctx context.Context) string {
 	switch unit := systemd.Of(ctx, os.Getpid()); {
-	case d.successor == nil || d.inPod || unit == "" && !isDetached():
+	case rs.Successor == nil || rs.InPod || unit == "" && !isDetached():
 		return "the daemon runs in the foreground: restart it, or send it SIGHUP to reload the scheduler settings"
 	case unit != "" && unit.Property(ctx, "NotifyAccess") == "none":
 		return fmt.Sprintf("%s cannot follow a new process: set Type=notify in that unit, and restart it", unit)
-	case !d.ready.Load() || d.stopping.Load():
+	case !rs.ready.Load() || rs.stopping.Load():
 		return "the daemon is starting or stopping: try again, or restart it"
 	}
 	return ""
 }
 
-func (d *daemon) startSuccessor(ctx context.Context, timeout time.Duration) error {
-	cmd, err := d.successor()
+func (p *process) startSuccessor(ctx context.Context, rs *roles, timeout time.Duration) error {
+	cmd, err := p.Successor()
 	if err != nil {
 		return err
 	}
 	s := &succession{timeout: timeout, result: make(chan error, 1)}
-	if s.listeners, err = d.handover.Files(); err != nil {
+	if s.listeners, err = rs.listeners.handover.Files(); err != nil {
 		return err
 	}
 	starting, cancel := s.limit(ctx)
 	defer cancel()
-	if s.next, err = handover.Start(starting, cmd, d.lock.File(), s.listeners, systemd.Of(ctx, os.Getpid()) != ""); err == nil {
-		if err = d.offerAfterBuilds(ctx, s); err == nil {
+	if s.next, err = handover.Start(starting, cmd, p.lock.File(), s.listeners, systemd.Of(ctx, os.Getpid()) != ""); err == nil {
+		if err = rs.offerAfterBuilds(ctx, s); err == nil {
 			return <-s.result
 		}
 		s.next.Abort(0)
@@ -92,20 +99,20 @@ func (d *daemon) startSuccessor(ctx context.Context, timeout time.Duration) erro
 }
 
 // offerAfterBuilds passes a succession to serve once it would interrupt no build. Builds run in this process, which also has their secrets.
-func (d *daemon) offerAfterBuilds(ctx context.Context, s *succession) error {
+func (rs *roles) offerAfterBuilds(ctx context.Context, s *succession) error {
 	ctx, cancel := context.WithTimeoutCause(ctx, s.timeout, fmt.Errorf("template builds are still running after %s: retry later, or raise --timeout", s.timeout))
 	defer cancel()
-	release, idle := d.holdBuilds()
+	release, idle := rs.holdBuilds()
 	if !idle {
-		d.log.InfoContext(ctx, "the reload waits for template builds")
+		rs.log.InfoContext(ctx, "the reload waits for template builds")
 	}
-	for ; !idle; release, idle = d.holdBuilds() {
-		if !retry.Wait(ctx, buildPoll) || d.stopping.Load() {
+	for ; !idle; release, idle = rs.holdBuilds() {
+		if !retry.Wait(ctx, buildPoll) || rs.stopping.Load() {
 			return cmp.Or(context.Cause(ctx), handover.ErrStopped)
 		}
 	}
 	select {
-	case d.successions <- s:
+	case rs.listeners.successions <- s:
 		return nil // after a failure, this process starts a new server
 	case <-ctx.Done():
 		release()
@@ -114,9 +121,9 @@ func (d *daemon) offerAfterBuilds(ctx context.Context, s *succession) error {
 }
 
 // holdBuilds reports whether this process has no build. Its server then starts none until release is called.
-func (d *daemon) holdBuilds() (release func(), idle bool) {
-	busy := func() bool { return d.node != nil && d.node.agent.IsBuilding() }
-	if s := d.leading.Load(); s != nil {
+func (rs *roles) holdBuilds() (release func(), idle bool) {
+	busy := func() bool { return rs.node != nil && rs.node.agent.IsBuilding() }
+	if s := rs.leading.Load(); s != nil {
 		return s.Templates.Builds.Release, s.Templates.Builds.Hold(busy)
 	}
 	return func() {}, !busy()
@@ -127,67 +134,74 @@ func (s *succession) limit(ctx context.Context) (context.Context, context.Cancel
 }
 
 // withdraw ends this daemon's work for clients, except for what it can continue through the next one.
-func (d *daemon) withdraw(ctx context.Context) {
-	d.log.InfoContext(ctx, "reloading; open connections continue")
-	if d.handover.CloseGate(); d.group != nil {
-		d.group.retire(ctx)
+func (rs *roles) withdraw(ctx context.Context) {
+	rs.log.InfoContext(ctx, "reloading; open connections continue")
+	if rs.listeners.handover.CloseGate(); rs.group != nil {
+		rs.group.retire(ctx)
 	}
-	s := d.leading.Load()
+	s := rs.leading.Load()
 	if s != nil {
 		s.endStreams()
 	}
-	if s != nil || !d.roles.Server { // what a standby has forwarded needs none of its loops
-		d.handover.Drain(ctx)
+	if s != nil || !rs.Roles.Server { // what a standby has forwarded needs none of its loops
+		rs.listeners.handover.Drain(ctx)
 	}
-	if d.handover.Withdraw(); d.proxy != nil {
-		d.proxy.handler.DismissClients()
+	if rs.listeners.handover.Withdraw(); rs.proxy != nil {
+		rs.proxy.handler.DismissClients()
 	}
-	d.announceNodeShutdown(ctx)
+	rs.announceNodeShutdown(ctx)
 }
 
-// handOver gives the data directory to the successor. After an error, this process has it again, and s has the listeners.
-func (d *daemon) handOver(ctx context.Context, s *succession) error {
+// handOver gives the data directory to the successor, and waits for the remaining connections. If the successor fails, this process has the
+// directory and the sockets again. handOver reports whether it must then run new roles.
+func (p *process) handOver(ctx context.Context, s *succession) (again bool) {
 	starting, cancel := s.limit(ctx)
 	defer cancel()
-	err := s.next.Proceed(starting)
-	if err == nil {
-		d.systemd.send(fmt.Sprintf("MAINPID=%d", s.next.PID()))
-		d.log.InfoContext(ctx, "reloaded; this process only finishes its connections", slog.Int("pid", os.Getpid()), slog.Int("successor_pid", s.next.PID()))
-		d.lock.Leave()
-		s.listeners.Close()
-		debug.FreeOSMemory()
-	} else {
-		s.next.Abort(StopTimeout(d.cfg))
-		err = errors.Join(err, d.lock.Reclaim())
+	if err := s.next.Proceed(starting); err != nil {
+		s.next.Abort(StopTimeout(p.settings))
+		err = errors.Join(err, p.lock.Reclaim())
+		s.result <- err
+		if ctx.Err() != nil || errors.Is(err, handover.ErrStopped) {
+			s.listeners.Close()
+			return false
+		}
+		p.sockets = s.listeners
+		return true
 	}
-	s.result <- err
-	return err
+	p.systemd.send(fmt.Sprintf("MAINPID=%d", s.next.PID()))
+	p.log.InfoContext(ctx, "reloaded; this process only finishes its connections", slog.Int("pid", os.Getpid()), slog.Int("successor_pid", s.next.PID()))
+	p.lock.Leave()
+	s.listeners.Close()
+	debug.FreeOSMemory()
+	s.result <- nil
+	p.finishing.Wait()
+	return false
 }
 
 // finish serves the remaining connections of a daemon that has withdrawn, and then closes them.
-func (d *daemon) finish(ctx context.Context) {
-	defer d.stopLasting()
+func (rs *roles) finish(ctx context.Context) {
+	defer rs.listeners.stopLasting()
 	var p handover.Proxy
-	if d.proxy != nil {
-		p = d.proxy.handler
-		defer d.proxy.handler.Close() // nothing would end its requests during shutdown-grace
+	if rs.proxy != nil {
+		p = rs.proxy.handler
+		defer rs.proxy.handler.Close() // nothing would end its requests during shutdown-grace
 	}
-	d.handover.Finish(ctx, p, d.version, d.cfg.ReloadGrace)
+	rs.listeners.handover.Finish(ctx, p, rs.Version, rs.cfg.ReloadGrace)
 }
 
 // awaitMembers delays the clients of a reloaded daemon until it has reconnected, because they expect no interruption.
-func (d *daemon) awaitMembers(ctx context.Context) {
+func (rs *roles) awaitMembers(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, leaderWaitTimeout)
 	defer cancel()
-	if d.server != nil {
-		d.server.settle(ctx, "")
+	if rs.server != nil {
+		rs.server.settle(ctx, "")
 		return
 	}
-	if d.group != nil && d.node != nil {
-		_ = d.node.uplink.wait(ctx) // continue without a leader
+	if rs.group != nil && rs.node != nil {
+		_ = rs.node.uplink.wait(ctx) // continue without a leader
 	}
-	if d.proxy != nil {
-		d.proxy.wait(ctx)
+	if rs.proxy != nil {
+		rs.proxy.wait(ctx)
 	}
 }
 

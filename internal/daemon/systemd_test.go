@@ -28,10 +28,11 @@ func TestSystemdNotifications(t *testing.T) {
 		return strings.Split(strings.TrimSpace(string(buf[:n])), "\n")
 	}
 	var told []Event
-	d, err := newDaemon(config.Default(), Options{LogTo: t.Output(), Notify: func(e Event) { told = append(told, e) }})
+	p, err := newProcess(config.Default(), Options{LogTo: t.Output(), Notify: func(e Event) { told = append(told, e) }})
 	if err != nil {
 		t.Fatal(err)
 	}
+	d := p.newRoles()
 	d.notify(Event{Step: "building", Fraction: 0.5})
 	if got := hear(); slices.Contains(got, "READY=1") || !slices.Contains(got, "STATUS=building") {
 		t.Errorf("notifications during startup: %q", got)

@@ -8,7 +8,6 @@ import (
 	"log/slog"
 	"net"
 	"os"
-	"syscall"
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/daemon/acme"
@@ -30,63 +29,63 @@ type security struct {
 
 // security returns the TLS policy for the settings. With tls-cert, all connections use TLS. With any other certificate, plain HTTP is
 // allowed on loopback, or everywhere if insecure-listen is set.
-func (d *daemon) security(ctx context.Context) (security, error) {
-	if d.roles.Server {
-		if err := d.openCertificate(ctx); err != nil {
+func (rs *roles) security(ctx context.Context) (security, error) {
+	if rs.Roles.Server {
+		if err := rs.openCertificate(ctx); err != nil {
 			return security{}, err
 		}
 	}
-	if d.cfg.TLSCert != "" {
-		cert, err := proxy.LoadCertificate(d.cfg.TLSCert, d.cfg.TLSKey, d.log)
+	if rs.cfg.TLSCert != "" {
+		cert, err := proxy.LoadCertificate(rs.cfg.TLSCert, rs.cfg.TLSKey, rs.log)
 		if err != nil {
 			return security{}, fmt.Errorf("load tls-cert: %w", err)
 		}
-		if d.localCert != nil {
-			return security{tls: d.localCert.WithFallback(cert.TLSConfig())}, nil
+		if rs.localCert != nil {
+			return security{tls: rs.localCert.WithFallback(cert.TLSConfig())}, nil
 		}
 		return security{tls: cert.TLSConfig()}, nil
 	}
 	var secure *tls.Config
-	if d.localCert != nil {
-		secure = d.localCert.TLSConfig()
+	if rs.localCert != nil {
+		secure = rs.localCert.TLSConfig()
 	}
-	if d.publicCert != nil {
-		secure = d.publicCert.TLSConfig(secure)
+	if rs.publicCert != nil {
+		secure = rs.publicCert.TLSConfig(secure)
 	}
 	if secure == nil {
 		return security{}, nil
 	}
 	plain := isLoopbackConn
-	if d.cfg.InsecureListen {
+	if rs.cfg.InsecureListen {
 		plain = func(net.Conn) bool { return true }
 	}
 	return security{tls: secure, plain: plain}, nil
 }
 
 // buildPublicCertificate prepares this host's copy of the certificate that the leader obtains with ACME.
-func (d *daemon) buildPublicCertificate(context.Context) (err error) {
+func (rs *roles) buildPublicCertificate(context.Context) (err error) {
 	var source acme.Source
 	switch {
-	case d.server != nil:
-		source = acme.FromStore(d.server.store.Documents(acme.DocumentKind))
-	case d.group != nil:
-		source = acme.FromStore(d.group.peer.Local.Documents(acme.DocumentKind))
-		_, err = acme.NewIssuer(d.cfg, nil, d.log) // invalid settings must not wait for a failover
+	case rs.server != nil:
+		source = acme.FromStore(rs.server.store.Documents(acme.DocumentKind))
+	case rs.group != nil:
+		source = acme.FromStore(rs.group.peer.Local.Documents(acme.DocumentKind))
+		_, err = acme.NewIssuer(rs.cfg, nil, rs.log) // invalid settings must not wait for a failover
 	default:
-		source = acme.FromLeader(d.member.link.HTTPClient(), link.BaseURL)
+		source = acme.FromLeader(rs.member.link.HTTPClient(), link.BaseURL)
 	}
-	d.publicCert = acme.NewMirror(source, d.path(localca.Dir, "acme.json"), d.log)
-	d.metrics.MustRegister(d.publicCert.Collector())
-	return errors.Join(err, os.MkdirAll(d.path(localca.Dir), 0o700))
+	rs.publicCert = acme.NewMirror(source, rs.path(localca.Dir, "acme.json"), rs.log)
+	rs.metrics.MustRegister(rs.publicCert.Collector())
+	return errors.Join(err, os.MkdirAll(rs.path(localca.Dir), 0o700))
 }
 
 // describePublicCertificate describes the certificate from ACME, or else the one in the file tls-cert.
-func (d *daemon) describePublicCertificate() server.PublicCertificate {
-	out := server.PublicCertificate{Source: "tls-cert", Name: "*." + socket.Hostname(proxyDomain(d.cfg))}
+func (rs *roles) describePublicCertificate() server.PublicCertificate {
+	out := server.PublicCertificate{Source: "tls-cert", Name: "*." + socket.Hostname(proxyDomain(rs.cfg))}
 	var cert *tls.Certificate
-	if d.publicCert != nil {
-		out.Source, out.Failure, cert = "acme", d.publicCert.Failure(), d.publicCert.Certificate()
-	} else if pair, err := tls.LoadX509KeyPair(d.cfg.TLSCert, d.cfg.TLSKey); err != nil {
+	if rs.publicCert != nil {
+		out.Source, out.Failure, cert = "acme", rs.publicCert.Failure(), rs.publicCert.Certificate()
+	} else if pair, err := tls.LoadX509KeyPair(rs.cfg.TLSCert, rs.cfg.TLSKey); err != nil {
 		out.Failure = err.Error()
 	} else {
 		cert = &pair
@@ -111,28 +110,6 @@ func (s security) listener(l net.Listener) net.Listener {
 	return socket.Secure(l, s.tls, s.plain)
 }
 
-// listenPublic opens a listener for clients. A loopback listener binds both 127.0.0.1 and ::1, because names under localhost resolve to
-// both.
-func (d *daemon) listenPublic(ctx context.Context, setting, addr string) (net.Listener, error) {
-	l, err := d.listen(ctx, setting, addr)
-	if err != nil {
-		return nil, err
-	}
-	twin, ok := otherLoopback(l.Addr())
-	if !ok {
-		return l, nil
-	}
-	second, err := d.listen(ctx, setting, twin)
-	if errors.Is(err, syscall.EADDRINUSE) {
-		d.log.WarnContext(ctx, "another process uses this port on the other loopback address; some clients may connect to it instead",
-			slog.String("addr", twin), slog.String("setting", setting))
-	}
-	if err != nil {
-		return l, nil //nolint:nilerr // the host may support only one IP version
-	}
-	return socket.Join(l, second), nil
-}
-
 // otherLoopback returns the same port of 127.0.0.1 for ::1, and the reverse.
 func otherLoopback(addr net.Addr) (string, bool) {
 	host, port, err := net.SplitHostPort(addr.String())
@@ -153,19 +130,19 @@ func proxyDomain(cfg *config.Config) string {
 
 // openCertificate issues the host's own certificate. An unsuitable domain or a damaged CA is an error only if a listener would otherwise
 // expose plain HTTP to other hosts.
-func (d *daemon) openCertificate(ctx context.Context) error {
-	own, err := localca.Open(d.cfg.DataDir, socket.Hostname(d.cfg.Domain), d.log)
-	if errors.Is(err, errdefs.ErrInvalid) && !d.cfg.NeedsOwnCertificate() {
-		d.log.WarnContext(ctx, "cannot issue a certificate for the domain", slog.String("domain", d.cfg.Domain), slog.Any("err", err))
-		own, err = localca.Open(d.cfg.DataDir, "", d.log)
+func (rs *roles) openCertificate(ctx context.Context) error {
+	own, err := localca.Open(rs.cfg.DataDir, socket.Hostname(rs.cfg.Domain), rs.log)
+	if errors.Is(err, errdefs.ErrInvalid) && !rs.cfg.NeedsOwnCertificate() {
+		rs.log.WarnContext(ctx, "cannot issue a certificate for the domain", slog.String("domain", rs.cfg.Domain), slog.Any("err", err))
+		own, err = localca.Open(rs.cfg.DataDir, "", rs.log)
 	}
 	if err == nil {
-		d.localCert = own
+		rs.localCert = own
 		return nil
 	}
-	if d.cfg.NeedsOwnCertificate() {
+	if rs.cfg.NeedsOwnCertificate() {
 		return fmt.Errorf("issue a certificate for the API and proxy: %w", err)
 	}
-	d.log.ErrorContext(ctx, "the API and proxy run without a certificate from the local CA", slog.Any("err", err))
+	rs.log.ErrorContext(ctx, "the API and proxy run without a certificate from the local CA", slog.Any("err", err))
 	return nil
 }

@@ -21,42 +21,44 @@ import (
 // RunUnjoined runs the node of a launched host that waits for its cluster, until ctx is done. It passes the node's local API to ready. The
 // sandboxes outlive it, and the node reports them once it has joined.
 func RunUnjoined(ctx context.Context, cfg *config.Config, held *datadir.Lock, opt Options, ready func(http.Handler)) (err error) {
-	d, err := newDaemon(cfg, opt)
+	p, err := newProcess(cfg, opt)
 	if err != nil {
 		return err
 	}
-	d.lock, d.roles, d.notify = held, Roles{Node: true}, func(Event) {}
-	d.cfg.PoolMin, d.cfg.PoolMax = 0, 0 // the cluster will not know this host's template
-	defer func() { err = errors.Join(err, d.close()) }()
-	if err := d.openStorage(ctx); err != nil {
+	p.lock, p.Roles = held, Roles{Node: true}
+	rs := p.newRoles()
+	rs.notify = func(Event) {}
+	rs.cfg.PoolMin, rs.cfg.PoolMax = 0, 0 // the cluster will not know this host's template
+	defer func() { err = errors.Join(err, rs.close()) }()
+	if err := rs.openStorage(ctx); err != nil {
 		return err
 	}
-	if err := d.buildNode(ctx); err != nil {
+	if err := rs.buildNode(ctx); err != nil {
 		return err
 	}
 	loops, ctx := errgroup.WithContext(ctx)
 	loops.Go(func() error {
-		if err := d.startLoops(ctx, loops); err != nil {
+		if err := rs.startLoops(ctx, loops); err != nil {
 			return err
 		}
-		if err := d.node.uplink.wait(ctx); err != nil {
+		if err := rs.node.uplink.wait(ctx); err != nil {
 			return err
 		}
-		ready(d.unjoinedHandler(ctx))
+		ready(rs.unjoinedHandler(ctx))
 		return nil
 	})
 	return loops.Wait()
 }
 
 // unjoinedHandler returns the local API. The first create builds the default template.
-func (d *daemon) unjoinedHandler(ctx context.Context) http.Handler {
-	local, mux := d.node.localAPI, http.NewServeMux()
+func (rs *roles) unjoinedHandler(ctx context.Context) http.Handler {
+	local, mux := rs.node.localAPI, http.NewServeMux()
 	var building sync.Mutex
 	mux.Handle("/", asAdmin(local))
 	mux.HandleFunc("/sandbox/", local.ServeTraffic)
 	mux.HandleFunc("POST /v1/sandboxes", func(w http.ResponseWriter, r *http.Request) {
 		building.Lock()
-		err := d.ensureTemplate(ctx, local.Templates()) // not the request's context: a retry must wait for the same build
+		err := rs.ensureTemplate(ctx, local.Templates()) // not the request's context: a retry must wait for the same build
 		building.Unlock()
 		if err != nil {
 			httpio.Fail(w, err)
@@ -68,9 +70,9 @@ func (d *daemon) unjoinedHandler(ctx context.Context) http.Handler {
 }
 
 // connectUnjoined is connectNode for a node that reports only to its local API.
-func (d *daemon) connectUnjoined(ctx context.Context, node *nodeRole, deps *agent.Deps) error {
-	self := cluster.Membership{Member: types.Member{Role: types.RoleNode, ID: string(node.journal.NodeID())}, Name: d.cfg.NodeName}
-	err := d.buildLocalAPI(ctx, node, standalone.Config{Unjoined: true, Member: func() cluster.Membership { return self }, Fallback: http.NotFound})
+func (env *environment) connectUnjoined(ctx context.Context, node *nodeRole, deps *agent.Deps) error {
+	self := cluster.Membership{Member: types.Member{Role: types.RoleNode, ID: string(node.journal.NodeID())}, Name: env.cfg.NodeName}
+	err := env.buildLocalAPI(ctx, node, standalone.Config{Unjoined: true, Member: func() cluster.Membership { return self }, Fallback: http.NotFound})
 	node.uplink = newUplink(wire.LocalNode(node.localAPI))
 	deps.Server = node.uplink
 	return err

@@ -17,11 +17,11 @@ func StopTimeout(cfg *config.Config) time.Duration {
 }
 
 // upgrades connects a daemon to package upgrade.
-type upgrades struct{ *daemon }
+type upgrades struct{ *roles }
 
 func (d upgrades) newAgent() *upgrade.Agent {
 	return upgrade.NewAgent(upgrade.AgentConfig{
-		DataDir: d.cfg.DataDir, Version: d.version, StopTimeout: StopTimeout(d.cfg), Describe: d.describe,
+		DataDir: d.cfg.DataDir, Version: d.Version, StopTimeout: StopTimeout(d.cfg), Describe: d.describe,
 		Detached: isDetached(), Reloads: func(ctx context.Context) bool { return d.reloadObstacle(ctx) == "" },
 	})
 }

@@ -7,13 +7,12 @@ import (
 
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/daemon/config"
-	"github.com/cloister-dev/cloister/internal/daemon/handover"
 	"github.com/cloister-dev/cloister/internal/daemon/upgrade"
 	"github.com/cloister-dev/cloister/internal/rpc/link"
 )
 
 func TestOnlyServersReachTheUpgradeAgent(t *testing.T) {
-	h := upgrades{&daemon{cfg: &config.Config{DataDir: t.TempDir()}, handover: handover.New(t.TempDir())}}.withAgent(http.NotFoundHandler())
+	h := upgrades{(&process{settings: &config.Config{DataDir: t.TempDir()}}).newRoles()}.withAgent(http.NotFoundHandler())
 	for role, want := range map[types.Role]int{types.RoleServer: http.StatusBadRequest, types.RoleNode: http.StatusForbidden, types.RoleProxy: http.StatusForbidden} {
 		for _, method := range []string{http.MethodPut, http.MethodPost} {
 			w := httptest.NewRecorder()

@@ -34,18 +34,18 @@ import (
 )
 
 // buildVMs builds the node's VM manager, and advertises VM support if the host has it.
-func (d *daemon) buildVMs(ctx context.Context, n *nodeRole, jr *journal.Journal, cfg *agent.Config) error {
-	_, memory, err := capacityOf(d.cfg)
+func (rs *roles) buildVMs(ctx context.Context, n *nodeRole, jr *journal.Journal, cfg *agent.Config) error {
+	_, memory, err := capacityOf(rs.cfg)
 	if err != nil {
 		return err
 	}
-	n.emulation = d.loadEmulationPolicy()
+	n.emulation = rs.loadEmulationPolicy()
 	cfg.RequireKVM = n.emulation.set
 	n.vms, err = vmm.New(ctx, vmm.Config{
-		MemoryBytes: memory, MemoryOvercommit: d.cfg.OvercommitVMMemory, MayEmulate: n.emulation.check, Disk: d.disk,
-		Dir: d.path("node", "vms"), Node: jr.NodeID(), Cgroups: n.engine.Groups(), Networks: n.network, Capacity: vmCapacity{n}, Resolvers: n.network.Resolvers, Logger: d.log,
+		MemoryBytes: memory, MemoryOvercommit: rs.cfg.OvercommitVMMemory, MayEmulate: n.emulation.check, Disk: rs.disk,
+		Dir: rs.path("node", "vms"), Node: jr.NodeID(), Cgroups: n.engine.Groups(), Networks: n.network, Capacity: vmCapacity{n}, Resolvers: n.network.Resolvers, Logger: rs.log,
 		Agent: func() ([]byte, error) {
-			read, err := d.binaries.agent(context.WithoutCancel(ctx))
+			read, err := rs.binaries.agent(context.WithoutCancel(ctx))
 			if err != nil {
 				return nil, err
 			}
@@ -55,7 +55,7 @@ func (d *daemon) buildVMs(ctx context.Context, n *nodeRole, jr *journal.Journal,
 	if err != nil {
 		return fmt.Errorf("open the VM manager: %w", err)
 	}
-	d.closers = append(d.closers, func() error { n.vms.Close(); return nil })
+	rs.closers = append(rs.closers, func() error { n.vms.Close(); return nil })
 	tools, err := n.vms.Tools()
 	if err != nil {
 		cfg.LacksEngine(vms.EngineName, err)
@@ -114,12 +114,12 @@ func (f *nodeClients) vmService(id types.NodeID) (vmv1connect.MachineServiceClie
 }
 
 // makeDebianDisk builds a Debian disk image for VMs. It shares the package cache with Debian templates.
-func (d *daemon) makeDebianDisk(ctx context.Context, suite, dir string, report func(done float64)) (string, error) {
-	b := debootstrap.New(d.cfg.CacheDir, d.log)
+func (env *environment) makeDebianDisk(ctx context.Context, suite, dir string, report func(done float64)) (string, error) {
+	b := debootstrap.New(env.cfg.CacheDir, env.log)
 	return debiandisk.Make(ctx, b, suite, dir, func(done float64, message string) {
 		report(done)
 		if message != "" {
-			d.log.DebugContext(ctx, "building a VM image from packages", slog.String("suite", suite), slog.String("step", message))
+			env.log.DebugContext(ctx, "building a VM image from packages", slog.String("suite", suite), slog.String("step", message))
 		}
 	})
 }
@@ -144,25 +144,25 @@ func sshGatewayAddress(cfg *config.Config) string {
 const sshConnections = 4096
 
 // openSSHGateway opens the SSH gateway for VMs, if vm-ssh-addr is set.
-func (d *daemon) openSSHGateway(ctx context.Context) error {
-	if d.cfg.VMSSHAddr == "" {
+func (rs *roles) openSSHGateway(ctx context.Context) error {
+	if rs.cfg.VMSSHAddr == "" {
 		return nil
 	}
-	l, err := d.listenPublic(ctx, "vm-ssh-addr", d.cfg.VMSSHAddr)
+	l, err := rs.listeners.listenPublic(ctx, "vm-ssh-addr", rs.cfg.VMSSHAddr)
 	if err != nil {
 		return err
 	}
 	l = socket.Limit(l, sshConnections)
-	attrs, serve := []any{slog.String("addr", l.Addr().String())}, func(ctx context.Context, l net.Listener) error { return d.group.elector.ServeSSH(ctx, l) }
-	if d.server != nil {
-		gateway, err := d.server.sshGateway(ctx)
+	attrs, serve := []any{slog.String("addr", l.Addr().String())}, func(ctx context.Context, l net.Listener) error { return rs.group.elector.ServeSSH(ctx, l) }
+	if rs.server != nil {
+		gateway, err := rs.server.sshGateway(ctx)
 		if err != nil {
 			return errors.Join(err, l.Close())
 		}
 		attrs, serve = append(attrs, slog.String("host_key", gateway.Fingerprint())), gateway.Serve
 	}
-	d.log.InfoContext(ctx, "VM SSH gateway listening", attrs...)
-	d.addEndpoint(&endpoint{name: "vm-ssh-addr", listener: l, serve: func(ctx context.Context, _ time.Duration) error { return serve(ctx, l) }})
+	rs.log.InfoContext(ctx, "VM SSH gateway listening", attrs...)
+	rs.listeners.add(&endpoint{name: "vm-ssh-addr", listener: l, serve: func(ctx context.Context, _ time.Duration) error { return serve(ctx, l) }})
 	return nil
 }
 
