@@ -57,8 +57,7 @@ func renewalRejected(err error) bool {
 	return errors.Is(err, errdefs.ErrDenied) || errors.Is(err, errdefs.ErrNotFound)
 }
 
-// untilRenewal waits until the certificate should be renewed. It returns false if ctx is done first. Older servers never request an early
-// renewal.
+// untilRenewal waits until the certificate should be renewed. It returns false if ctx is done first.
 func (m *memberRole) untilRenewal(ctx context.Context) bool {
 	due := m.identity.RenewAt(time.Now(), rand.Float64()) //nolint:gosec // spreads load
 	for {

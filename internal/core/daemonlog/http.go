@@ -2,7 +2,6 @@ package daemonlog
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"net/http"
@@ -74,25 +73,17 @@ type Remote struct {
 	BaseURL string
 }
 
-// Copy implements Source. Errors: ErrUnsupported for a member of version 0.2 or earlier, ErrUnavailable.
+// Copy implements Source. Errors: ErrUnavailable.
 func (m Remote) Copy(ctx context.Context, q Query, to io.Writer) error {
-	const bySSH = "`cloister logs --node NAME -i hosts.ini` reads the log over SSH"
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, fmt.Sprintf("%s%s?lines=%d&follow=%t", m.BaseURL, Path, q.Lines, q.Follow), nil)
 	if err != nil {
 		return err
 	}
-	tooOld := errdefs.Unsupportedf("%s runs a version that cannot send its log: upgrade it; until then, %s", m.Name, bySSH)
 	resp, err := m.Client.Do(req)
-	switch {
-	case errors.Is(err, errdefs.ErrUnsupported): // old proxies accept no streams
-		return tooOld
-	case err != nil:
-		return errdefs.Unavailablef("%s is not connected to the server; %s", m.Name, bySSH)
+	if err != nil {
+		return errdefs.Unavailablef("%s is not connected to the server; `cloister logs --node NAME -i hosts.ini` reads the log over SSH", m.Name)
 	}
 	defer func() { _ = resp.Body.Close() }() // only read
-	if resp.StatusCode == http.StatusNotFound {
-		return tooOld
-	}
 	if resp.StatusCode != http.StatusOK {
 		reason, _ := io.ReadAll(io.LimitReader(resp.Body, 1024)) // a partial reason is still useful
 		return errdefs.Unavailablef("%s cannot read its log: %s", m.Name, strings.TrimSpace(string(reason)))

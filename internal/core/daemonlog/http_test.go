@@ -75,7 +75,6 @@ func TestRemoteErrors(t *testing.T) {
 		handler http.Handler
 		kind    error
 	}{
-		"upgrade it":              {http.NotFoundHandler(), errdefs.ErrUnsupported},
 		"cannot open":             {Handler(Location{File: filepath.Join(t.TempDir(), "none")}), errdefs.ErrUnavailable},
 		"read the log of node n1": {Handler(failingSource("one\n")), errdefs.ErrUnavailable},
 		"-i hosts.ini":            {nil, errdefs.ErrUnavailable},

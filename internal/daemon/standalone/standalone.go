@@ -273,9 +273,7 @@ func (a *Node) refreshOnce(ctx context.Context) error {
 		all = append(all, t)
 	}
 	var ceilings map[string]*types.EgressCeiling
-	if len(resp.GetCeilings()) == 0 { // the server runs an earlier version
-		ceilings = a.store.ceilings()
-	} else if err := json.Unmarshal(resp.GetCeilings(), &ceilings); err != nil {
+	if err := json.Unmarshal(resp.GetCeilings(), &ceilings); err != nil {
 		return fmt.Errorf("read the outbound ceilings: %w", err)
 	}
 	if err := a.store.replace(resp.GetVersion(), all, ceilings); err != nil {

@@ -60,7 +60,7 @@ func newSocket(t *testing.T) socket {
 		Dir: t.TempDir(), Own: fakeOwn{fake}, History: &servertest.History{}, Log: slog.New(slog.DiscardHandler),
 		Limits: cluster.Limits{MaxTimeout: 24 * time.Hour, DefaultResources: servertest.Limits().DefaultResources, SuspectAfter: time.Hour, DownAfter: 2 * time.Hour},
 		Templates: func(context.Context, *clusterv1.TemplatesRequest) (*clusterv1.TemplatesResponse, error) {
-			return &clusterv1.TemplatesResponse{Version: "1", Templates: [][]byte{text}}, nil
+			return &clusterv1.TemplatesResponse{Version: "1", Templates: [][]byte{text}, Ceilings: []byte("{}")}, nil
 		},
 		Member:   func() cluster.Membership { return cluster.Membership{Servers: []string{"192.0.2.1:3003"}} },
 		Fallback: func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusTeapot) },

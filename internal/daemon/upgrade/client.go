@@ -70,10 +70,8 @@ func (e endpoint) call(ctx context.Context, method string, q url.Values, body io
 	if err != nil {
 		return err
 	}
-	resp, err := e.client.Do(req)               //nolint:gosec // likewise
-	if errors.Is(err, errdefs.ErrUnsupported) { // old proxies accept no streams
-		return err
-	} else if failed, is := errors.AsType[*url.Error](err); is {
+	resp, err := e.client.Do(req) //nolint:gosec // likewise
+	if failed, is := errors.AsType[*url.Error](err); is {
 		return errdefs.Unavailablef("%v", failed.Err)
 	}
 	defer func() { _ = resp.Body.Close() }() // only read

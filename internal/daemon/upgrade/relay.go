@@ -76,8 +76,6 @@ func (rl Relay) describe(ctx context.Context, h *Host) {
 	case err == nil:
 		h.Version, h.Architecture, h.Digest, h.Obstacle = st.Host.Version, st.Host.Architecture, st.Host.Digest, st.Host.Obstacle
 		h.Commands, h.Reloads = st.Host.Commands, st.Host.Reloads
-	case errors.Is(err, errdefs.ErrUnsupported):
-		h.Obstacle = "its version cannot receive a binary: replace its binary and restart it, or use `cloister install`"
 	case errors.Is(err, errdefs.ErrUnavailable):
 		h.Obstacle, h.Unreachable = notConnected, true
 	default:
