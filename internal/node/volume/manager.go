@@ -279,11 +279,7 @@ func (k *Manager) ProbeStorage(ctx context.Context, req *agentv1.ProbeStorageReq
 	if err != nil {
 		return nil, err
 	}
-	resp, err := d.probe(ctx, req)
-	if err != nil {
-		return nil, err
-	}
-	return resp, nil
+	return d.probe(ctx, req)
 }
 
 func (k *Manager) attached(id types.VolumeID) string {

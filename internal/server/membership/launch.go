@@ -40,14 +40,6 @@ func (ms *Manager) SetLaunch(number, servers uint32, door LaunchAuthenticator) {
 
 // Invite creates a join token for a host that proves knowledge of the launch token.
 func (ms *Manager) Invite(ctx context.Context, req *clusterv1.InviteRequest) (*clusterv1.InviteResponse, error) {
-	resp, err := ms.invite(ctx, req)
-	if err != nil {
-		return nil, err
-	}
-	return resp, nil
-}
-
-func (ms *Manager) invite(ctx context.Context, req *clusterv1.InviteRequest) (*clusterv1.InviteResponse, error) {
 	if ms.admission.auth == nil {
 		return nil, errdefs.Unsupportedf("this server was not started with `cloister launch`; run that command on its host, or use `cloister join` with a join token")
 	}
