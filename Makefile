@@ -31,7 +31,7 @@ LDFLAGS := -s -w -X github.com/cloister-dev/cloister/internal/cli.commit=$(COMMI
 # SUDO runs the daemon and apt. AS_ROOT runs whatever calls Go or npm, or writes to this tree.
 SUDO    := $(shell [ "$$(id -u)" = 0 ] || echo "sudo --preserve-env=PATH,HOME,http_proxy,https_proxy,no_proxy,HTTP_PROXY,HTTPS_PROXY,NO_PROXY")
 AS_ROOT := test/script/as-root
-RUNNER  := $(AS_ROOT) bin/runner -started $(PROGRESS_START) -toolexec '$(LAZY_GC)' $(if $(SLOTS),-slots $(SLOTS)) $(if $(SINCE),-since $(SINCE))
+RUNNER  := $(AS_ROOT) bin/runner -started $(PROGRESS_START) -toolexec '$(LAZY_GC)' $(if $(SLOTS),-slots $(SLOTS)) $(if $(SINCE),-since $(SINCE)) $(if $(REPEAT),-repeat $(REPEAT))
 NPM_STAMP := node_modules/.package-lock.json
 FUZZTIME ?= 10s
 CHAOS_TIME ?= 10m

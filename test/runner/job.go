@@ -78,6 +78,7 @@ func (r *run) jobs(ctx context.Context) ([]job, error) {
 			jobs[i].slack = timerSlack
 		}
 	}
+	jobs = slices.Repeat(jobs, max(r.repeat, 1))
 	slices.SortStableFunc(jobs, func(a, b job) int { return b.priority() - a.priority() })
 	return jobs, nil
 }

@@ -45,6 +45,8 @@ type options struct {
 	historyDir string
 	// since is the oldest commit whose stored results count. If it is set, a run omits the tests that have passed.
 	since string
+	// repeat, if above 1, is how often each test runs. The runner then keeps every CPU busy.
+	repeat int
 	// toolexec is the command through which Go runs the compiler and the linker, but not the tests. It may be empty.
 	toolexec string
 }
@@ -54,12 +56,13 @@ func main() {
 	started := flag.Int64("started", time.Now().Unix(), "Unix time at which the make target started, for the total in the summary")
 	since := flag.String("since", "", "omit the tests that have passed at this `commit` or a later one")
 	toolexec := flag.String("toolexec", "", "`command` through which Go runs the compiler and the linker")
+	repeat := flag.Int("repeat", 1, "run each test this many times, on busy CPUs")
 	flag.Parse()
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	cache, err := os.UserCacheDir()
 	if err == nil {
 		opts := options{
-			slots: max(*slots, 1), started: time.Unix(*started, 0), since: *since, toolexec: *toolexec,
+			slots: max(*slots, 1), started: time.Unix(*started, 0), since: *since, toolexec: *toolexec, repeat: *repeat,
 			passDir: filepath.Join(cache, "cloister", "passed"), historyDir: filepath.Join(cache, "cloister", "results"),
 		}
 		err = dispatch(ctx, os.Stdout, opts, flag.Args())

@@ -47,7 +47,8 @@ type part struct {
 	tests []string
 	// first are long tests that would otherwise start last and delay the end of the run.
 	first []string
-	// alone are tests that start dozens of sandboxes at once, or that need timely elections. They take all slots.
+	// alone are tests that compare a measurement with a threshold, start dozens of sandboxes at once, or need timely elections. They take
+	// all slots. A batch part cannot have any.
 	alone []string
 	// nested is a build tag of tests that the part's own tests compile and run inside a VM.
 	nested string

@@ -13,7 +13,7 @@ import (
 	"sync"
 )
 
-// fixedSeed is TEST_SEED in every run except `make test-full`. Its chaos plan has each kind of fault (TestPlanOfCI).
+// fixedSeed is TEST_SEED in every run except `make test-full` and repetitions. Its chaos plan has each kind of fault (TestPlanOfCI).
 const fixedSeed = "5"
 
 // run executes the selected suites.
@@ -43,7 +43,9 @@ func (r *run) execute(ctx context.Context) error {
 		_, err := fmt.Fprintln(r.out, "No slow suite is due: each has passed on this host with its current inputs.")
 		return err
 	}
-	r.history = openHistory(ctx, r.historyDir)
+	if r.repeat <= 1 { // otherwise a later pass would replace a failure
+		r.history = openHistory(ctx, r.historyDir)
+	}
 	if err := r.omitPassed(ctx); err != nil || len(r.selected) == 0 {
 		return err
 	}
@@ -139,10 +141,13 @@ func (r *run) schedule(ctx context.Context, jobs []job) error {
 	}
 	defer func() { _ = os.RemoveAll(programs) }() // the system deletes what remains
 	env := []string{"REQUIRE_HOSTS=1", "CGO_ENABLED=0", "TEST_PROGRAMS=" + programs}
-	if _, set := os.LookupEnv("TEST_SEED"); !set && r.name != tierFull.target() { //nolint:forbidigo // a setting of the tests
+	if _, set := os.LookupEnv("TEST_SEED"); !set && r.name != tierFull.target() && r.repeat <= 1 { //nolint:forbidigo // a setting of the tests
 		env = append(env, "TEST_SEED="+fixedSeed)
 	}
 	r.status.jobs.Store(int64(len(jobs)))
+	if r.repeat > 1 {
+		defer loadCPUs(ctx)()
+	}
 	var running sync.WaitGroup
 	free := newSlots(r.slots, cpuIdle())
 	for _, j := range jobs {

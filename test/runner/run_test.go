@@ -14,6 +14,11 @@ import (
 // execute runs a command of the runner in the current directory and returns its output.
 func execute(t *testing.T, all []part, passDir, command string) (string, error) {
 	t.Helper()
+	return executeTimes(t, all, passDir, command, 1)
+}
+
+func executeTimes(t *testing.T, all []part, passDir, command string, repeat int) (string, error) {
+	t.Helper()
 	tests, err := findTests(".")
 	if err != nil {
 		t.Fatal(err)
@@ -28,7 +33,7 @@ func execute(t *testing.T, all []part, passDir, command string) (string, error) 
 		t.Fatal(err)
 	}
 	var out strings.Builder
-	r := &run{options: options{slots: 2, started: time.Now(), historyDir: t.TempDir()}, name: command, out: &out, all: all, selected: selected, tests: tests, passed: passed}
+	r := &run{options: options{slots: 2, started: time.Now(), historyDir: t.TempDir(), repeat: repeat}, name: command, out: &out, all: all, selected: selected, tests: tests, passed: passed}
 	err = r.execute(t.Context())
 	return out.String(), err
 }
@@ -83,6 +88,16 @@ func TestSlow(t *testing.T) { t.Error("ran") }`,
 	}
 	if t.Failed() {
 		t.Logf("output:\n%s", out)
+	}
+}
+
+func TestRepetitionReportsASingleFailure(t *testing.T) {
+	t.Chdir(newModule(t, map[string]string{"hosts/h_test.go": `package h
+import ("os"; "testing")
+func TestFailsOnce(t *testing.T) { if os.Mkdir("ran", 0o700) == nil { t.Fail() } }`}))
+	all := []part{{suite: "hosts", paths: []string{"hosts"}, timeout: time.Minute}}
+	if out, err := executeTimes(t, all, t.TempDir(), "test", 3); !errors.Is(err, errFailed) || !strings.Contains(out, "2 passed, 1 failed") {
+		t.Errorf("%v; want 2 passes and 1 failure:\n%s", err, out)
 	}
 }
 

@@ -4,6 +4,8 @@ import (
 	"context"
 	"fmt"
 	"os"
+	"runtime"
+	"sync"
 	"time"
 )
 
@@ -62,4 +64,18 @@ func cpuIdle() func() float64 {
 		lastIdle, lastBusy = idle, busy
 		return share
 	}
+}
+
+// loadCPUs keeps every CPU busy until stop is called.
+func loadCPUs(ctx context.Context) (stop func()) {
+	ctx, cancel := context.WithCancel(ctx)
+	var busy sync.WaitGroup
+	for range runtime.NumCPU() {
+		busy.Go(func() {
+			for ctx.Err() == nil {
+				runtime.Gosched()
+			}
+		})
+	}
+	return func() { cancel(); busy.Wait() }
 }

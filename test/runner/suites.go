@@ -69,6 +69,10 @@ func unitParts() []part {
 			// Each of these compiles most of the server again.
 			"internal/server/iam/users", "internal/server/imagecache", "internal/server/injection", "internal/server/migration", "internal/server/networks", "internal/server/projects",
 		),
+		{ // it measures shares of CPU time
+			tier: tierIntegration, paths: []string{"internal/engine/cgroup"}, tests: []string{"TestSharesOfBusyGuests"}, alone: []string{"TestSharesOfBusyGuests"},
+			timeout: hostTimeout,
+		},
 		{ // these try every field of every route
 			tier: tierIntegration, paths: []string{"internal/server/api"}, tests: []string{"TestEveryNumberHasAMaximum", "TestEveryNumberIsDescribed"},
 			timeout: 15 * time.Minute,

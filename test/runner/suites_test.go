@@ -44,6 +44,9 @@ func TestSuitesNameExistingTestsAndInputs(t *testing.T) {
 				t.Errorf("suite %s names %s, which does not exist", s.suite, name)
 			}
 		}
+		if s.batch && len(s.alone) > 0 {
+			t.Errorf("suite %s: tests of a batch cannot run alone", s.suite)
+		}
 		for _, pattern := range s.paths {
 			if found, err := filepath.Glob(filepath.Join(moduleRoot, strings.TrimSuffix(pattern, "/..."))); err != nil || len(found) == 0 {
 				t.Errorf("suite %s: path %s matches nothing: %v", s.suite, pattern, err)
