@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/cloister-dev/cloister/client"
+	"github.com/cloister-dev/cloister/internal/lib/seedtest"
 )
 
 // TestLoginWarnsAboutAPIKey checks the warning about an API key in the environment, which overrides the session.
@@ -31,6 +32,7 @@ func TestLoginWarnsAboutAPIKey(t *testing.T) {
 
 // TestLogin creates a user, sets a password, signs in, and runs commands without a key.
 func TestLogin(t *testing.T) {
+	seedtest.IDs(t)
 	w := newWorld(t)
 	made := w.must("user", "create", "ada", "--role", "owner")
 	_, open, _ := strings.Cut(strings.TrimSpace(made), "#ada:")

@@ -143,7 +143,7 @@ func TestCreateUsersFromFile(t *testing.T) {
 	if r := w.do("user", "create", "-f", file, "--ttl", "90d"); r.code != exitUsage || r.out != "" || !strings.Contains(r.err, "must be 1m to 30d") {
 		t.Errorf("--ttl above the limit: %+v", r)
 	}
-	if out := w.must("user", "ls"); strings.Contains(out, "eva") {
+	if out := w.must("user", "ls"); slices.Contains(strings.Fields(out), "eva") {
 		t.Errorf("a user was created:\n%s", out)
 	}
 	if r := w.do("user", "invite", "ada.lovelace", "nobody", "juergen.gross"); r.code != exitNotFound || strings.Count(r.out, "/welcome#") != 2 || !strings.Contains(r.err, "nobody") {

@@ -8,11 +8,11 @@ import (
 	"strconv"
 	"strings"
 	"testing"
-	"time"
 
 	"golang.org/x/sys/unix"
 
 	"github.com/cloister-dev/cloister/internal/cli/command"
+	"github.com/cloister-dev/cloister/internal/lib/polltest"
 )
 
 // newTerminal returns both sides of a pseudoterminal: the user's and the process's.
@@ -68,9 +68,7 @@ func TestInterruptAtPrompt(t *testing.T) {
 				}
 				text.Write(b)
 			}
-			for question == "Password: " && echoEnabled(t, program) {
-				<-time.After(time.Millisecond)
-			}
+			polltest.Until(t, "the echo to be off", func() bool { return question != "Password: " || !echoEnabled(t, program) })
 			interrupt()
 			rest, err := io.ReadAll(output)
 			if got := <-code; got != exitInterrupted || err != nil || !strings.HasPrefix(string(rest), "\ncloister: ") {

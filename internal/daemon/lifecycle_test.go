@@ -11,6 +11,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/testutil"
 
 	"github.com/cloister-dev/cloister/internal/daemon/config"
+	"github.com/cloister-dev/cloister/internal/lib/polltest"
 	"github.com/cloister-dev/cloister/internal/server/sandboxes"
 	"github.com/cloister-dev/cloister/internal/server/servertest"
 )
@@ -84,11 +85,7 @@ func TestLeaderHandover(t *testing.T) {
 // until waits for a condition.
 func (c *candidate) until(t *testing.T, what string, ok func() bool) {
 	t.Helper()
-	for deadline := time.Now().Add(time.Minute); !ok(); <-time.After(10 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatalf("timed out after a minute waiting for: %s", what)
-		}
-	}
+	polltest.UntilWithin(t, time.Minute, what, ok)
 }
 
 // countExpired returns how many sandboxes have expired, and checks that none did so early or twice.

@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/cloister-dev/cloister/internal/lib/polltest"
 	"github.com/cloister-dev/cloister/internal/rpc/gen/envd/process"
 )
 
@@ -68,12 +69,7 @@ func runAsInit(report string) {
 		}
 	}
 	all.Wait()
-	for range 200 {
-		if children() == 0 {
-			break
-		}
-		<-time.After(10 * time.Millisecond)
-	}
+	polltest.Within(2*time.Second, func() bool { return children() == 0 }) // checked below
 	if n := children(); n != 0 {
 		fail("%d children were not collected", n)
 	}

@@ -21,6 +21,7 @@ import (
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/image/tree"
+	"github.com/cloister-dev/cloister/internal/lib/seedtest"
 )
 
 // randomLayer returns files, links and whiteouts. Most files are the same in all layers.
@@ -113,11 +114,7 @@ func churnForever(s *Store, refs []string) {
 
 // TestPullsEqualPlainExtraction pulls a random set under eviction, a full disk and a killed process.
 func TestPullsEqualPlainExtraction(t *testing.T) {
-	seed, err := strconv.ParseUint(os.Getenv("TEST_SEED"), 10, 64) //nolint:forbidigo // set by the test runner
-	if err != nil {
-		seed = rand.Uint64()
-	}
-	t.Logf("TEST_SEED=%d", seed)
+	seed := seedtest.Seed(t, "TEST_SEED")
 	random := rand.New(rand.NewPCG(seed, 0))
 	refs, want := randomSet(t, random)
 	for _, disk := range []string{reflinkDisk(t), smallDisk(t, "80m")} {

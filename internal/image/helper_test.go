@@ -25,6 +25,7 @@ import (
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/image/debootstrap"
+	"github.com/cloister-dev/cloister/internal/lib/polltest"
 )
 
 // The test binary runs itself as a process that builds one image, so that it can be killed.
@@ -143,17 +144,7 @@ func (s *Store) waiting() int {
 // waitFor polls until ok returns true.
 func waitFor(t *testing.T, ok func() bool) {
 	t.Helper()
-	deadline := time.NewTimer(30 * time.Second)
-	defer deadline.Stop()
-	tick := time.NewTicker(5 * time.Millisecond)
-	defer tick.Stop()
-	for !ok() {
-		select {
-		case <-tick.C:
-		case <-deadline.C:
-			t.Fatal("timed out waiting for the condition")
-		}
-	}
+	polltest.UntilWithin(t, 30*time.Second, "the condition", ok)
 }
 
 // startHelper runs the helper and returns its output, line by line.

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/cloister-dev/cloister/client"
+	"github.com/cloister-dev/cloister/internal/lib/seedtest"
 	"github.com/cloister-dev/cloister/test/harness"
 )
 
@@ -35,7 +36,7 @@ func TestChaosOfContainers(t *testing.T) { runChaos(t, 1, "container") }
 // runChaos injects faults for CHAOS_TIME. CHAOS_SEED repeats the plan of a run. CHAOS_LOG names a file for the timeline.
 func runChaos(t *testing.T, servers int, engine string) {
 	t.Helper()
-	seed := harness.Seed(t, "CHAOS_SEED")
+	seed := seedtest.Seed(t, "CHAOS_SEED")
 	setup := Setup{Total: setting(t, "CHAOS_TIME", time.Minute, time.ParseDuration), Nodes: 3, Servers: servers, Slots: 12, Clock: canSkew}
 	if servers > 1 {
 		setup.Nodes = 1

@@ -21,6 +21,7 @@ import (
 	"github.com/cloister-dev/cloister/client"
 	"github.com/cloister-dev/cloister/internal/daemon/config"
 	"github.com/cloister-dev/cloister/internal/daemon/datadir"
+	"github.com/cloister-dev/cloister/internal/lib/seedtest"
 	"github.com/cloister-dev/cloister/test/harness"
 	"github.com/cloister-dev/cloister/test/registry"
 )
@@ -65,7 +66,7 @@ func newJob(t *testing.T, size jobSize) *job {
 		"--proxy-drain-delay", usual.ProxyDrainDelay.String(), "--outbound-hosts", jobRegistry,
 	}
 	c := harness.NewCluster(t, harness.Shape{AllInOne: true, Flags: flags})
-	j := &job{jobSize: size, t: t, rng: rand.New(rand.NewPCG(harness.Seed(t, "JOB_SEED"), 0)), cluster: c, registry: registry.New(t, ""), keys: map[string]string{}}
+	j := &job{jobSize: size, t: t, rng: rand.New(rand.NewPCG(seedtest.Seed(t, "JOB_SEED"), 0)), cluster: c, registry: registry.New(t, ""), keys: map[string]string{}}
 	for i := 1; i < 3; i++ {
 		c.AddServer(ServerName(i))
 	}

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/cloister-dev/cloister/client"
+	"github.com/cloister-dev/cloister/internal/lib/polltest"
 )
 
 // clusterTimeout limits each wait for a condition in a cluster.
@@ -163,17 +164,5 @@ func (c *Cluster) Wait(what string, ok func(ctx context.Context) bool) {
 // Eventually blocks until check succeeds. After a timeout, it fails the test with the last error.
 func Eventually(tb testing.TB, check func(ctx context.Context) error) {
 	tb.Helper()
-	ctx, cancel := context.WithTimeout(tb.Context(), clusterTimeout)
-	defer cancel()
-	for interval := 20 * time.Millisecond; ; interval = min(interval+5*time.Millisecond, 100*time.Millisecond) {
-		err := check(ctx)
-		if err == nil {
-			return
-		}
-		select {
-		case <-time.After(interval):
-		case <-ctx.Done():
-			tb.Fatalf("%v: not within %s", err, clusterTimeout)
-		}
-	}
+	polltest.Eventually(tb, clusterTimeout, check)
 }

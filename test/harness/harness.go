@@ -1,6 +1,7 @@
 // Package harness runs the real binary in tests. Each daemon has its own data directory, ports and address range.
 //
-// It needs root. When a test ends, the harness purges everything that its daemons own, even after a failure.
+// It needs root. When a test ends, the harness purges everything that its daemons own, even after a failure. It then fails the test if
+// one of their processes remains.
 package harness
 
 import (
@@ -264,6 +265,7 @@ func (d *Daemon) purge() {
 		_ = d.cmd.Process.Kill()
 		_ = d.cmd.Wait()
 	}
+	checkLeaks(d.tb, leakTimeout, []string{d.Dir}, nil)
 	unmount(d.tb, d.DataDir())
 	if err := os.RemoveAll(d.Dir); err != nil {
 		d.tb.Error(err)

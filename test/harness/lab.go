@@ -276,6 +276,7 @@ func (l *Lab) remove() {
 	for _, m := range l.machines {
 		m.remove()
 	}
+	l.checkLeaks()
 	removeSpaces(l.tb, l.prefix)
 	if err := os.RemoveAll(l.share); err != nil {
 		l.tb.Error(err)

@@ -21,7 +21,10 @@ import (
 	"testing"
 	"time"
 
+	"github.com/prometheus/procfs"
+
 	"github.com/cloister-dev/cloister/client"
+	"github.com/cloister-dev/cloister/internal/lib/polltest"
 )
 
 // Machine is a simulated host in a lab. It has its own network namespace, data directory and daemon. It shares the processes and files of
@@ -107,9 +110,6 @@ func (m *Machine) Start(args ...string) {
 
 // Use sets the binary for later starts.
 func (m *Machine) Use(program string) { m.binary = program }
-
-// Uses reports whether program is the host's binary.
-func (m *Machine) Uses(program string) bool { return m.binary == program }
 
 // Again repeats the last start, with additional arguments.
 func (m *Machine) Again(more ...string) {
@@ -206,23 +206,15 @@ func (m *Machine) Kill() {
 // end kills a host's processes until none remain. It repeats because processes may be starting, or slow to exit.
 func end(tb testing.TB, dir string) {
 	tb.Helper()
-	deadline := time.NewTimer(20 * time.Second)
-	defer deadline.Stop()
-	tick := time.NewTicker(20 * time.Millisecond)
-	defer tick.Stop()
-	for {
-		left := processesOf(dir)
-		if len(left) == 0 {
-			return
+	var left []int
+	if !polltest.Within(20*time.Second, func() bool {
+		if left = processesOf(dir); len(left) > 0 {
+			killAll(left, syscall.SIGKILL)
+			thawContainers(dir)
 		}
-		killAll(left, syscall.SIGKILL)
-		thawContainers(dir)
-		select {
-		case <-tick.C:
-		case <-deadline.C:
-			tb.Errorf("processes of %s did not exit: %v", dir, left)
-			return
-		}
+		return len(left) == 0
+	}) {
+		tb.Errorf("processes of %s did not exit: %v", dir, left)
 	}
 }
 
@@ -232,12 +224,7 @@ func (m *Machine) Stop() {
 	pids := processesOf(m.Dir)
 	killAll(pids, syscall.SIGSTOP)
 	// Signals are asynchronous, so a process can still respond until it has stopped.
-	for end := time.Now().Add(stopTimeout); slices.ContainsFunc(pids, running); {
-		if time.Now().After(end) {
-			m.lab.tb.Fatalf("%s: its processes did not stop", m.Name)
-		}
-		<-time.After(time.Millisecond)
-	}
+	polltest.UntilWithin(m.lab.tb, stopTimeout, "the processes of "+m.Name+" to stop", func() bool { return !slices.ContainsFunc(pids, running) })
 }
 
 // stopTimeout limits the wait for SIGSTOP to take effect.
@@ -245,18 +232,10 @@ const stopTimeout = 10 * time.Second
 
 // running reports whether a process has a thread that is neither stopped nor dead.
 func running(pid int) bool {
-	stats, err := filepath.Glob(filepath.Join("/proc", strconv.Itoa(pid), "task", "*", "stat"))
-	if err != nil {
-		return false
-	}
-	return slices.ContainsFunc(stats, func(path string) bool {
-		stat, err := os.ReadFile(path) //nolint:gosec // below /proc
-		if err != nil {
-			return false
-		}
-		// The state follows the name, which is in parentheses and can contain any character.
-		state := bytes.TrimSpace(stat[bytes.LastIndexByte(stat, ')')+1:])
-		return len(state) > 0 && !bytes.ContainsAny(state[:1], "TtZX")
+	threads, _ := procfs.AllThreads(pid) // none if it has exited
+	return slices.ContainsFunc(threads, func(thread procfs.Proc) bool {
+		stat, err := thread.Stat()
+		return err == nil && !strings.ContainsAny(stat.State, "TtZX")
 	})
 }
 
@@ -372,26 +351,24 @@ func purge(tb testing.TB, dir string) {
 	}
 }
 
-// processesOf returns the processes of the host with the given directory. They have labMark in their environment, or the directory in their
-// arguments. Sandboxes match only the latter, because they do not inherit the environment.
+// processesOf returns the processes of the host with the given directory.
 func processesOf(dir string) []int {
-	entries, err := os.ReadDir("/proc")
-	if err != nil {
-		return nil
-	}
-	pids := slices.Collect(maps.Values(containersOf(dir))) // which have neither
-	for _, e := range entries {
-		pid, err := strconv.Atoi(e.Name())
-		if err != nil || pid == os.Getpid() {
-			continue
-		}
-		environ, _ := os.ReadFile(filepath.Join("/proc", e.Name(), "environ")) // empty if the process has exited
-		cmdline, _ := os.ReadFile(filepath.Join("/proc", e.Name(), "cmdline")) // likewise
-		if bytes.Contains(environ, []byte(labMark+dir+"\x00")) || bytes.Contains(cmdline, []byte(dir+"/")) {
-			pids = append(pids, pid)
+	pids := slices.Collect(maps.Values(containersOf(dir))) // belongsTo cannot recognize them
+	all, _ := procfs.AllProcs()                            // tests need /proc anyway
+	for _, p := range all {
+		if p.PID != os.Getpid() && belongsTo(p.PID, dir) {
+			pids = append(pids, p.PID)
 		}
 	}
 	return pids
+}
+
+// belongsTo reports whether a process has a host's labMark in its environment, or the host's directory in its arguments. Sandboxes match only
+// the latter, because they do not inherit the environment.
+func belongsTo(pid int, dir string) bool {
+	environ, _ := os.ReadFile(filepath.Join("/proc", strconv.Itoa(pid), "environ")) // empty if the process has exited
+	cmdline, _ := os.ReadFile(filepath.Join("/proc", strconv.Itoa(pid), "cmdline")) // likewise
+	return bytes.Contains(environ, []byte(labMark+dir+"\x00")) || bytes.Contains(cmdline, []byte(dir+"/"))
 }
 
 func killAll(pids []int, sig syscall.Signal) {

@@ -14,8 +14,9 @@ import (
 	"strconv"
 	"strings"
 	"syscall"
-	"testing"
 	"time"
+
+	"github.com/cloister-dev/cloister/internal/lib/polltest"
 )
 
 //go:embed systemd.sh
@@ -94,7 +95,7 @@ func (h *Host) Boot() {
 		l.tb.Fatal(err)
 	}
 	h.parent = cmd
-	if !poll(l.tb, time.Minute, h.booted) {
+	if !polltest.Within(time.Minute, h.booted) {
 		text, _ := os.ReadFile(log.Name()) // created above
 		l.tb.Fatalf("%s did not boot: %s", h.Name, text)
 	}
@@ -108,17 +109,6 @@ func (h *Host) booted() bool {
 	}
 	_, code := h.Sh("systemctl --quiet is-active ssh")
 	return code == 0
-}
-
-// poll reports whether done returned true within the timeout.
-func poll(tb testing.TB, timeout time.Duration, done func() bool) bool {
-	tb.Helper()
-	for deadline := time.Now().Add(timeout); !done(); <-time.After(200 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			return false
-		}
-	}
-	return true
 }
 
 // PowerOff kills every process of the host and deletes its network state. Its files remain.
@@ -138,7 +128,7 @@ func (h *Host) PowerOff() {
 	l.ip("-n", l.prefix+h.Name, "link", "del", "eth0")
 	l.ip("netns", "del", l.prefix+h.Name)
 	for _, dir := range h.cgroups() {
-		if !poll(l.tb, time.Minute, func() bool { return removeCgroup(dir) == nil }) {
+		if !polltest.Within(time.Minute, func() bool { return removeCgroup(dir) == nil }) {
 			l.tb.Errorf("delete the cgroups of %s: %v", h.Name, removeCgroup(dir))
 		}
 	}
@@ -161,7 +151,7 @@ func (h *Host) Shutdown(verb string) time.Duration {
 		name, _ := os.ReadFile(fmt.Sprintf("/proc/%d/comm", h.pid)) // missing after the exit
 		return !strings.HasPrefix(string(name), "systemd")
 	}
-	if !poll(tb, commandTimeout, exited) {
+	if !polltest.Within(commandTimeout, exited) {
 		tb.Fatalf("%s did not shut down", h.Name)
 	}
 	took := time.Since(startedAt)

@@ -160,9 +160,6 @@ func checkBasicLifecycle(t *testing.T, c *harness.Cluster, proxy, node *harness.
 	if _, err := c.Client().ResumeSandbox(t.Context(), s.ID, client.ResumeSandboxRequest{TimeoutSeconds: 900}); err != nil {
 		t.Fatal(err)
 	}
-	if !proxy.Uses(harness.Binary(t)) { // a known issue: a proxy from before 0.6 can reject the first request after a resume
-		awaitWork(t, proxy, s.ID)
-	}
 	checkWork(t, c, proxy, s.ID)
 	if err := c.Client().KillSandbox(t.Context(), s.ID); err != nil {
 		t.Error(err)

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/cloister-dev/cloister/client"
+	"github.com/cloister-dev/cloister/internal/lib/seedtest"
 	"github.com/cloister-dev/cloister/test/harness"
 )
 
@@ -49,7 +50,7 @@ func durationFromEnv(t *testing.T, name string, usual time.Duration) time.Durati
 // TestCrashConsistency kills the daemon at random times during writes, pauses, resumes, snapshots and template builds. Afterwards, each
 // object must be entirely in its old or its new state, and nothing may leak.
 func TestCrashConsistency(t *testing.T) {
-	seed := harness.Seed(t, "CRASH_SEED")
+	seed := seedtest.Seed(t, "CRASH_SEED")
 	d := harness.New(t, "--pool-min", "1", "--pool-max", "2")
 	d.Up()
 	node := nodeOf(t, d)

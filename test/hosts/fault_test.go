@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/cloister-dev/cloister/client"
+	"github.com/cloister-dev/cloister/internal/lib/polltest"
 	"github.com/cloister-dev/cloister/test/harness"
 )
 
@@ -89,18 +90,7 @@ func refused(t *testing.T, err error, why string) {
 // eventually waits until check returns nil, and fails the test after the limit.
 func eventually(t *testing.T, limit time.Duration, check func() error) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), limit)
-	defer cancel()
-	for {
-		err := check()
-		if err == nil {
-			return
-		}
-		if ctx.Err() != nil {
-			t.Fatal(err)
-		}
-		pause(ctx, 100*time.Millisecond)
-	}
+	polltest.Eventually(t, limit, func(context.Context) error { return check() })
 }
 
 // TestFullDisk fills the disk from guests and from the host. The daemon must report the condition, restart and kill sandboxes, and must

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/cloister-dev/cloister/client"
+	"github.com/cloister-dev/cloister/internal/lib/seedtest"
 	"github.com/cloister-dev/cloister/test/harness"
 )
 
@@ -27,7 +28,7 @@ type storm struct {
 // TestStorm kills the daemon at random times under a load of creates, commands and kills. Afterwards, every acknowledged sandbox must be
 // running, and nothing may leak on the host.
 func TestStorm(t *testing.T) {
-	length, seed := durationFromEnv(t, "STORM", 40*time.Second), harness.Seed(t, "STORM_SEED")
+	length, seed := durationFromEnv(t, "STORM", 40*time.Second), seedtest.Seed(t, "STORM_SEED")
 	rng := rand.New(rand.NewPCG(seed, 1))
 
 	d := harness.New(t, "--pool-min", "2", "--pool-max", "8")

@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/cloister-dev/cloister/internal/lib/polltest"
 	"github.com/cloister-dev/cloister/test/harness"
 )
 
@@ -60,9 +61,7 @@ func TestClusterVMMoveFaults(t *testing.T) {
 				t.Logf("round %d: %v", round, err)
 				moved <- err
 			}()
-			for len(moved) == 0 && !has(to) {
-				<-time.After(time.Millisecond)
-			}
+			polltest.UntilWithin(t, vmWaitTimeout, "the move to begin or fail", func() bool { return len(moved) > 0 || has(to) })
 			if !has(to) {
 				return fmt.Errorf("no move has begun: %w", <-moved)
 			}

@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/cloister-dev/cloister/client"
+	"github.com/cloister-dev/cloister/internal/lib/seedtest"
 	"github.com/cloister-dev/cloister/test/harness"
 )
 
@@ -23,7 +24,7 @@ done`
 // TestContainerSurvivesPowerCuts cuts the power while a container writes. It is never saved, and must return with every flushed file.
 func TestContainerSurvivesPowerCuts(t *testing.T) {
 	harness.NeedRoot(t)
-	random := rand.New(rand.NewPCG(harness.Seed(t, "POWER_SEED"), 0))
+	random := rand.New(rand.NewPCG(seedtest.Seed(t, "POWER_SEED"), 0))
 	m := &model{host: newHost(t, harness.ContainerFlags()...)}
 	m.boot()
 	_, err := m.api.CreateTemplate(t.Context(), client.CreateTemplateRequest{

@@ -18,6 +18,7 @@ import (
 
 	"github.com/cloister-dev/cloister/client"
 	"github.com/cloister-dev/cloister/internal/lib/retry"
+	"github.com/cloister-dev/cloister/internal/lib/seedtest"
 	"github.com/cloister-dev/cloister/test/harness"
 )
 
@@ -194,7 +195,7 @@ func TestPowerCuts(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	random := rand.New(rand.NewPCG(harness.Seed(t, "POWER_SEED"), 0))
+	random := rand.New(rand.NewPCG(seedtest.Seed(t, "POWER_SEED"), 0))
 	m := &model{host: newHost(t), snapshots: map[string][]int{}}
 	m.boot()
 	m.paused.id = m.create(client.CreateSandboxRequest{AutoPause: true})

@@ -18,6 +18,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/daemon/acme/acmetest"
 	"github.com/cloister-dev/cloister/internal/daemon/config"
 	"github.com/cloister-dev/cloister/internal/daemon/dns"
+	"github.com/cloister-dev/cloister/internal/lib/polltest"
 )
 
 func must[T any](value T, err error) T {
@@ -110,10 +111,8 @@ func (c *cluster) logged() string { return string(must(os.ReadFile(c.dir + "/log
 
 func (c *cluster) await(what string, done func() bool) {
 	c.t.Helper()
-	for end := time.Now().Add(3 * time.Minute); !done(); <-time.After(100 * time.Millisecond) {
-		if time.Now().After(end) {
-			c.t.Fatalf("timed out waiting for %s:\n%s", what, c.logged())
-		}
+	if !polltest.Within(3*time.Minute, done) {
+		c.t.Fatalf("timed out waiting for %s:\n%s", what, c.logged())
 	}
 }
 

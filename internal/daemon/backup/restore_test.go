@@ -24,6 +24,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/daemon/backup"
 	"github.com/cloister-dev/cloister/internal/daemon/datadir"
+	"github.com/cloister-dev/cloister/internal/lib/polltest"
 	"github.com/cloister-dev/cloister/internal/server"
 	"github.com/cloister-dev/cloister/internal/server/audit"
 	"github.com/cloister-dev/cloister/internal/server/history"
@@ -132,9 +133,7 @@ func TestBackupOfABusyServer(t *testing.T) {
 	writer.Go(func() {
 		attending <- s.Store.Attend(ctx, store.Presence{Role: types.RoleNode, ID: "aaaaaa"}, time.Minute)
 	})
-	for len(must(s.Store.Presences(ctx))(t)) == 0 && len(attending) == 0 {
-		<-time.After(time.Millisecond)
-	}
+	polltest.Until(t, "a presence", func() bool { return len(must(s.Store.Presences(ctx))(t)) > 0 || len(attending) > 0 })
 	create(t, s, false) // the writer advances meanwhile
 	content, dir := create(t, s, false), t.TempDir()
 	cancel()

@@ -18,6 +18,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/engine"
 	"github.com/cloister-dev/cloister/internal/engine/cgroup/cgrouptest"
+	"github.com/cloister-dev/cloister/internal/lib/polltest"
 )
 
 // allocArg makes the test binary use 128 MiB of memory and exit. spinArg makes it compute once its input is closed. daemonArg makes
@@ -98,11 +99,7 @@ func weighing(c *Manager, milliCPU int64) (n int) {
 
 func await(t *testing.T, what string, done func() bool) {
 	t.Helper()
-	for began := time.Now(); !done(); <-time.After(10 * time.Millisecond) {
-		if time.Since(began) > time.Minute {
-			t.Fatalf("timed out before %s", what)
-		}
-	}
+	polltest.UntilWithin(t, time.Minute, what, done)
 }
 
 func TestSharesOfBusyGuests(t *testing.T) {

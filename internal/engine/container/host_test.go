@@ -23,7 +23,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/engine"
 	"github.com/cloister-dev/cloister/internal/engine/cgroup"
 	"github.com/cloister-dev/cloister/internal/engine/container"
-	"github.com/cloister-dev/cloister/internal/lib/retry"
+	"github.com/cloister-dev/cloister/internal/lib/polltest"
 	"github.com/cloister-dev/cloister/internal/node/guestnet"
 )
 
@@ -146,11 +146,7 @@ func testContext(tb testing.TB) context.Context {
 // await polls until done reports true.
 func await(tb testing.TB, what string, done func() bool) {
 	tb.Helper()
-	for ctx := testContext(tb); !done(); {
-		if !retry.Wait(ctx, 5*time.Millisecond) {
-			tb.Fatalf("timed out waiting for %s", what)
-		}
-	}
+	polltest.UntilWithin(tb, testTimeout, what, done)
 }
 
 func (h *testHost) open(tb testing.TB) *container.Engine {

@@ -20,6 +20,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/engine"
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/bases"
 	"github.com/cloister-dev/cloister/internal/engine/gvisor/mapped"
+	"github.com/cloister-dev/cloister/internal/lib/seedtest"
 )
 
 // pageLab starts guests that serve the commands of testdata/guest/pages.go.
@@ -350,10 +351,6 @@ func TestBasesAreSparseOnXFS(t *testing.T) {
 
 func seeded(t *testing.T) *rand.Rand {
 	t.Helper()
-	seed, err := strconv.ParseUint(os.Getenv("TEST_SEED"), 10, 64) //nolint:forbidigo // set by the test runner
-	if err != nil {
-		seed = rand.Uint64()
-	}
-	t.Logf("seed %d", seed)
+	seed := seedtest.Seed(t, "TEST_SEED")
 	return rand.New(rand.NewPCG(seed, 0))
 }

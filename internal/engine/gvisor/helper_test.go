@@ -12,6 +12,7 @@ import (
 
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/engine"
+	"github.com/cloister-dev/cloister/internal/lib/polltest"
 )
 
 // needHost skips a test that this host cannot run, or fails it if REQUIRE_HOSTS is set.
@@ -162,14 +163,5 @@ func maybeHelper() {
 // await polls until done returns true.
 func await(tb testing.TB, what string, done func() bool) {
 	tb.Helper()
-	ctx := testContext(tb)
-	tick := time.NewTicker(5 * time.Millisecond)
-	defer tick.Stop()
-	for !done() {
-		select {
-		case <-ctx.Done():
-			tb.Fatalf("timed out waiting for: %s", what)
-		case <-tick.C:
-		}
-	}
+	polltest.UntilWithin(tb, time.Minute, what, done)
 }

@@ -17,15 +17,13 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"golang.org/x/crypto/ssh"
 	"golang.org/x/sys/unix"
+
+	"github.com/cloister-dev/cloister/internal/lib/seedtest"
 )
 
 // TestSFTPMatchesOpenSSH sends the same random requests to both servers, and compares each response and the files after it.
 func TestSFTPMatchesOpenSSH(t *testing.T) {
-	seed, err := strconv.ParseUint(os.Getenv("TEST_SEED"), 10, 64) //nolint:forbidigo // set by the test runner
-	if err != nil {
-		seed = rand.Uint64()
-	}
-	t.Logf("TEST_SEED=%d", seed)
+	seed := seedtest.Seed(t, "TEST_SEED")
 	defer unix.Umask(unix.Umask(0o002))
 	c := logIn(t, startServer(t)("right"))
 	for round := range uint64(40) {

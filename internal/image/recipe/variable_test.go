@@ -4,9 +4,7 @@ import (
 	"fmt"
 	"maps"
 	"math/rand/v2"
-	"os"
 	"regexp"
-	"strconv"
 	"strings"
 	"testing"
 
@@ -16,6 +14,7 @@ import (
 	"github.com/moby/buildkit/frontend/dockerfile/shell"
 
 	"github.com/cloister-dev/cloister/internal/core/types"
+	"github.com/cloister-dev/cloister/internal/lib/seedtest"
 )
 
 // outcome is what the variables of a Dockerfile decide.
@@ -177,11 +176,7 @@ func (g generator) dockerfile() string {
 
 func TestExpansionsMatchBuildKit(t *testing.T) {
 	const rounds = 3000
-	seed, err := strconv.ParseUint(os.Getenv("TEST_SEED"), 10, 64) //nolint:forbidigo // set by the test runner
-	if err != nil {
-		seed = rand.Uint64()
-	}
-	t.Logf("TEST_SEED=%d", seed)
+	seed := seedtest.Seed(t, "TEST_SEED")
 	g, valid := generator{rand.New(rand.NewPCG(seed, 0))}, 0
 	for range rounds {
 		image := map[string]string{"OTHER": "1"}

@@ -22,6 +22,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/issuer"
 	"github.com/cloister-dev/cloister/internal/core/types"
 	"github.com/cloister-dev/cloister/internal/lib/pidfd"
+	"github.com/cloister-dev/cloister/internal/lib/polltest"
 	"github.com/cloister-dev/cloister/internal/node/egress/filter"
 	"github.com/cloister-dev/cloister/internal/node/guestnet"
 	"github.com/cloister-dev/cloister/internal/node/overlay"
@@ -244,15 +245,7 @@ func wantCut(tb testing.TB, what string, err error) {
 
 func eventually(tb testing.TB, check func() error) {
 	tb.Helper()
-	poll, limit := time.NewTicker(5*time.Millisecond), time.After(timeout)
-	defer poll.Stop()
-	for err := check(); err != nil; err = check() {
-		select {
-		case <-poll.C:
-		case <-limit:
-			tb.Fatal(err)
-		}
-	}
+	polltest.Eventually(tb, timeout, func(context.Context) error { return check() })
 }
 
 func configure(name string, addresses ...string) error {

@@ -13,6 +13,7 @@ import (
 	"github.com/google/nftables"
 
 	"github.com/cloister-dev/cloister/internal/core/types"
+	"github.com/cloister-dev/cloister/internal/lib/polltest"
 )
 
 // denying returns a policy that denies one address, which depends on n.
@@ -119,7 +120,7 @@ func TestWaitingChangesShareATransaction(t *testing.T) {
 				}
 			})
 		}
-		eventually(t, "one batch with all changes", func() bool { return waitingChanges(m.fw) == links })
+		polltest.Until(t, "one batch with all changes", func() bool { return waitingChanges(m.fw) == links })
 		m.fw.mu.Unlock()
 		callers.Wait()
 		if got := countChains(t, m) - before; got != len(inUse) || m.fw.rules.all.seed != seed {

@@ -238,21 +238,6 @@ func isTimeout(err error) bool {
 	return errors.As(err, &n) && n.Timeout()
 }
 
-// eventually waits until a condition is true.
-func eventually(tb testing.TB, what string, ok func() bool) {
-	tb.Helper()
-	poll := time.NewTicker(5 * time.Millisecond)
-	defer poll.Stop()
-	limit := time.After(20 * time.Second)
-	for !ok() {
-		select {
-		case <-poll.C:
-		case <-limit:
-			tb.Fatalf("timed out waiting for: %s", what)
-		}
-	}
-}
-
 func hasLink(name string) bool {
 	_, err := netlink.LinkByName(name)
 	return err == nil

@@ -18,6 +18,7 @@ import (
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
+	"github.com/cloister-dev/cloister/internal/lib/polltest"
 )
 
 func TestRangeIsFull(t *testing.T) {
@@ -40,7 +41,7 @@ func TestRangeIsFull(t *testing.T) {
 	}
 	must(t, m.Release(ctx, "s3"))
 	must(t, m.Release(ctx, "s3"))
-	eventually(t, "the freed address to be reusable", func() bool {
+	polltest.Until(t, "the freed address to be reusable", func() bool {
 		m.reap()
 		_, err := m.Acquire(ctx, "more", Policy{})
 		return err == nil
@@ -57,22 +58,22 @@ func TestPool(t *testing.T) {
 	ended := make(chan error, 1)
 	go func() { ended <- m.Run(ctx) }()
 	full := func() bool { return m.Usage().Ready == 3 }
-	eventually(t, "the pool is full", full)
+	polltest.Until(t, "the pool is full", full)
 	web := l.serveIn(l.outside, outsideAddr+":0")
 	a, b := l.acquire(m, "sandboxa", true), l.acquire(m, "sandboxb", false)
 	l.wantReach(a, web, hostAddr)
 	l.wantRefused(b, web)
-	eventually(t, "the pool is full again", full)
+	polltest.Until(t, "the pool is full again", full)
 	must(t, m.Release(ctx, "sandboxa"))
-	eventually(t, "the link is gone", func() bool { return !hasLink(a.Link) })
-	eventually(t, "the address is free", func() bool {
+	polltest.Until(t, "the link is gone", func() bool { return !hasLink(a.Link) })
+	polltest.Until(t, "the address is free", func() bool {
 		m.mu.Lock()
 		defer m.mu.Unlock()
 		return len(m.released) == 0
 	})
 	stop()
 	must(t, <-ended)
-	eventually(t, "only the sandbox's link is left", func() bool {
+	polltest.Until(t, "only the sandbox's link is left", func() bool {
 		links, err := m.wire.list()
 		return err == nil && len(links) == 1
 	})
@@ -160,7 +161,7 @@ func TestRecovery(t *testing.T) {
 	unknown := l.hold(l.acquire(first, "unknown", true))
 	died := l.acquire(first, "died", true)
 	first.Close() // the state that a killed process leaves
-	eventually(t, "the dead guest's link is gone", func() bool { return !hasLink(died.Link) })
+	polltest.Until(t, "the dead guest's link is gone", func() bool { return !hasLink(died.Link) })
 	l.wantReach(lives, web, hostAddr) // it works without a manager
 
 	second := l.manager()
@@ -186,7 +187,7 @@ func TestRecovery(t *testing.T) {
 	}
 	// A released network is deleted even if something still references it.
 	must(t, second.Release(ctx, "lives"))
-	eventually(t, "the link of a released, held network is removed", func() bool {
+	polltest.Until(t, "the link of a released, held network is removed", func() bool {
 		second.reap()
 		return !hasLink(lives.Link)
 	})

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/cloister-dev/cloister/internal/core/types"
+	"github.com/cloister-dev/cloister/internal/lib/polltest"
 )
 
 // stormEnv turns the test binary into the process that TestKill kills.
@@ -72,7 +73,7 @@ func TestKill(t *testing.T) {
 	}
 	m := l.manager()
 	must(t, m.Sweep(t.Context()))
-	eventually(t, "no link is left", func() bool {
+	polltest.Until(t, "no link is left", func() bool {
 		links, err := m.wire.list()
 		return err == nil && len(links) == 0
 	})

@@ -10,6 +10,7 @@ import (
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
+	"github.com/cloister-dev/cloister/internal/lib/polltest"
 	"github.com/cloister-dev/cloister/internal/proxy/routetable"
 	agentv1 "github.com/cloister-dev/cloister/internal/rpc/gen/agent/v1"
 	proxyv1 "github.com/cloister-dev/cloister/internal/rpc/gen/proxy/v1"
@@ -88,12 +89,7 @@ func (r *rig) reported() int {
 // report waits for report i and returns it.
 func (r *rig) report(t *testing.T, i int) *proxyv1.ReportRequest {
 	t.Helper()
-	for r.reported() <= i {
-		if t.Context().Err() != nil {
-			t.Fatal("no report")
-		}
-		<-time.After(time.Millisecond)
-	}
+	polltest.Until(t, "a report", func() bool { return r.reported() > i })
 	r.server.mu.Lock()
 	defer r.server.mu.Unlock()
 	return r.reports[i]
@@ -110,9 +106,7 @@ func TestLeave(t *testing.T) {
 	s := r.stream()
 	s <- &proxyv1.WatchResponse{Table: "t", Version: 4, Snapshot: true}
 	<-r.server.asked
-	for !r.table.Ready() {
-		<-time.After(time.Millisecond)
-	}
+	polltest.Until(t, "the table", r.table.Ready)
 	if err := r.table.Leave(t.Context()); err != nil {
 		t.Fatal(err)
 	}
@@ -156,16 +150,12 @@ func TestServerRestartKeepsUnreportedRoutes(t *testing.T) {
 	}
 	s := r.stream()
 	s <- whole("t", false, route("i1", 1), route("i2", 1))
-	for len(r.changed) < 2 {
-		<-time.After(time.Millisecond)
-	}
+	polltest.Until(t, "two additions", func() bool { return len(r.changed) >= 2 })
 	close(s)
 	s = r.stream()
 	s <- whole("u", true)
 	s <- &proxyv1.WatchResponse{Table: "u", Version: 2, Routes: []*proxyv1.Route{route("i2", 2)}}
-	for len(r.changed) < 3 { // two additions and one update
-		<-time.After(time.Millisecond)
-	}
+	polltest.Until(t, "two additions and one update", func() bool { return len(r.changed) >= 3 })
 	r.want(t, "i1", 1)
 	r.want(t, "i2", 2)
 	s <- &proxyv1.WatchResponse{Table: "u", Version: 3, Nodes: []*proxyv1.Node{{Id: "aaaaaa"}}}

@@ -17,6 +17,7 @@ import (
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
+	"github.com/cloister-dev/cloister/internal/lib/polltest"
 	"github.com/cloister-dev/cloister/internal/proxy/routetable"
 	agentv1 "github.com/cloister-dev/cloister/internal/rpc/gen/agent/v1"
 	proxyv1 "github.com/cloister-dev/cloister/internal/rpc/gen/proxy/v1"
@@ -227,9 +228,7 @@ func TestLookup(t *testing.T) {
 	for range 50 {
 		wait.Go(func() { r.want(t, "i5", 4) })
 	}
-	for r.lookups.Load() == 0 {
-		<-time.After(time.Millisecond)
-	}
+	polltest.Until(t, "a lookup", func() bool { return r.lookups.Load() > 0 })
 	close(r.block)
 	wait.Wait()
 	r.want(t, "i5", 4)

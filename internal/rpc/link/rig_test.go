@@ -16,6 +16,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/auth"
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
+	"github.com/cloister-dev/cloister/internal/lib/polltest"
 	agentv1 "github.com/cloister-dev/cloister/internal/rpc/gen/agent/v1"
 	"github.com/cloister-dev/cloister/internal/rpc/gen/agent/v1/agentv1connect"
 	"github.com/cloister-dev/cloister/internal/rpc/link"
@@ -161,17 +162,7 @@ func (r *rig) link(m types.Member, h link.Handlers) (*link.Link, func()) {
 // wait blocks until ok.
 func (r *rig) wait(what string, ok func() bool) {
 	r.tb.Helper()
-	deadline := time.NewTimer(20 * time.Second)
-	defer deadline.Stop()
-	tick := time.NewTicker(time.Millisecond)
-	defer tick.Stop()
-	for !ok() {
-		select {
-		case <-tick.C:
-		case <-deadline.C:
-			r.tb.Fatalf("timed out after 20 s waiting for %s", what)
-		}
-	}
+	polltest.Until(r.tb, what, ok)
 }
 
 // newDialer returns a member's NodeDialer.

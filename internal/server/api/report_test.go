@@ -10,6 +10,7 @@ import (
 
 	"github.com/cloister-dev/cloister/client"
 	"github.com/cloister-dev/cloister/internal/core/types"
+	"github.com/cloister-dev/cloister/internal/lib/seedtest"
 	"github.com/cloister-dev/cloister/internal/server/servertest"
 )
 
@@ -59,6 +60,7 @@ func TestCommandTextNeedsOptInAndPermission(t *testing.T) {
 }
 
 func TestReportSelectsAndExports(t *testing.T) {
+	seedtest.IDs(t)
 	c, admin := newCaller(t)
 	for n := range 3 {
 		runTrial(t, c, admin, fmt.Sprintf(`{"job":"j%d","trial":"=1+%d,\"x\""}`, n/2, n))

@@ -9,11 +9,13 @@ import (
 
 	"github.com/cloister-dev/cloister/client"
 	"github.com/cloister-dev/cloister/internal/core/types"
+	"github.com/cloister-dev/cloister/internal/lib/seedtest"
 )
 
 // TestSearchSandboxes finds sandboxes by words and by node, and counts them on all pages.
 // Short words include the "=" of their metadata, because a random ID can contain the bare word.
 func TestSearchSandboxes(t *testing.T) {
+	seedtest.IDs(t)
 	cluster, c := newCaller(t)
 	ann := c.create(t, `{"templateID":"base","metadata":{"user":"Ann Ä","task":"count"}}`)
 	bob := c.create(t, `{"templateID":"base","metadata":{"user":"Bob","task":"count"}}`)

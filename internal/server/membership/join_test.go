@@ -17,6 +17,8 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/auth"
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
+	"github.com/cloister-dev/cloister/internal/lib/polltest"
+	"github.com/cloister-dev/cloister/internal/lib/seedtest"
 	clusterv1 "github.com/cloister-dev/cloister/internal/rpc/gen/cluster/v1"
 	nodev1 "github.com/cloister-dev/cloister/internal/rpc/gen/node/v1"
 	"github.com/cloister-dev/cloister/internal/server"
@@ -131,6 +133,7 @@ func TestJoin(t *testing.T) {
 }
 
 func TestJoinRejectsInvalidRequests(t *testing.T) {
+	seedtest.IDs(t)
 	c := newJoinCluster(t)
 	zero := 0
 	node, proxy := c.token(t, membership.TokenRequest{Uses: &zero}), c.token(t, membership.TokenRequest{Role: types.RoleProxy})
@@ -304,7 +307,7 @@ func TestLeave(t *testing.T) {
 	if _, err := c.Nodes.GetNode(t.Context(), "bbbbbb"); !errors.Is(err, errdefs.ErrNotFound) {
 		t.Errorf("get the node after it left: %v, want ErrNotFound", err)
 	}
-	wait(t, "its connections to close", func() bool {
+	polltest.Until(t, "its connections to close", func() bool {
 		c.gate.mu.Lock()
 		defer c.gate.mu.Unlock()
 		return slices.Contains(c.gate.dropped, who)
@@ -312,19 +315,6 @@ func TestLeave(t *testing.T) {
 	// Another host can use its name.
 	if err := c.join(t, newJoiningHost(t, "cccccc", "second"), c.token(t, membership.TokenRequest{})); err != nil {
 		t.Error(err)
-	}
-}
-
-func wait(t *testing.T, what string, cond func() bool) {
-	t.Helper()
-	deadline, tick := time.After(10*time.Second), time.NewTicker(5*time.Millisecond)
-	defer tick.Stop()
-	for !cond() {
-		select {
-		case <-deadline:
-			t.Fatal("never: " + what)
-		case <-tick.C:
-		}
 	}
 }
 
@@ -359,7 +349,7 @@ func TestReadmit(t *testing.T) {
 	if err := c.join(t, n, c.token(t, membership.TokenRequest{})); err != nil {
 		t.Fatal(err)
 	}
-	wait(t, "its certificate to expire", func() bool { return time.Now().After(n.identity.Expires()) })
+	polltest.Until(t, "its certificate to expire", func() bool { return time.Now().After(n.identity.Expires()) })
 	readmit := func() error {
 		cert, r, err := n.identity.ReadmitRequest()
 		if err != nil {
@@ -375,7 +365,7 @@ func TestReadmit(t *testing.T) {
 	if err := readmit(); err != nil || n.identity.Serial() == before || !time.Now().Before(n.identity.Expires()) {
 		t.Fatalf("readmit: %v, until %s", err, n.identity.Expires())
 	}
-	wait(t, "the second ends", func() bool { return time.Now().After(n.identity.Expires()) })
+	polltest.Until(t, "the second ends", func() bool { return time.Now().After(n.identity.Expires()) })
 	c.Restart(t, cfg(-1))
 	if err := readmit(); !errors.Is(err, errdefs.ErrDenied) || !strings.Contains(err.Error(), "new token") {
 		t.Errorf("readmit after the grace period: %v", err)

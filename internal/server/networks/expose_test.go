@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
+	"github.com/cloister-dev/cloister/internal/lib/polltest"
 	"github.com/cloister-dev/cloister/internal/server/networks"
 	"github.com/cloister-dev/cloister/internal/server/servertest"
 )
@@ -25,7 +26,7 @@ func TestExpose(t *testing.T) {
 	if err != nil || len(n.Reached) != 1 || !n.Reached[0].Address.IsValid() || len(n.Openings) != 1 {
 		t.Fatalf("exposed: %+v, %v", n, err)
 	}
-	eventually(t, "both nodes know", func() bool {
+	polltest.Until(t, "both nodes know", func() bool {
 		return len(one.NetworkConfig().GetMachines()) == 1 && len(one.NetworkConfig().GetOpenings()) == 1 && len(one.NetworkConfig().GetPeers()) == 1 &&
 			len(two.NetworkConfig().GetMachines()) == 1 && len(two.NetworkConfig().GetMembers()) == 1 && len(two.NetworkConfig().GetPeers()) == 1
 	})
@@ -53,7 +54,7 @@ func TestExpose(t *testing.T) {
 	if _, err := c.Networks.Expose(t.Context(), "x", networks.Exposure{Hide: []string{"bbbbbb", "192.0.2.7:5432", "bbbbbb:53/udp"}}); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "both nodes to see that the exposure ended", func() bool {
+	polltest.Until(t, "both nodes to see that the exposure ended", func() bool {
 		return len(one.NetworkConfig().GetMachines()) == 0 && len(one.NetworkConfig().GetOpenings()) == 0 && len(two.NetworkConfig().GetMembers()) == 0
 	})
 }

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/cloister-dev/cloister/internal/core/types"
+	"github.com/cloister-dev/cloister/internal/lib/polltest"
 	"github.com/cloister-dev/cloister/internal/server"
 	"github.com/cloister-dev/cloister/internal/server/cluster"
 	"github.com/cloister-dev/cloister/internal/server/servertest"
@@ -41,13 +42,13 @@ func TestManyNodes(t *testing.T) {
 		}
 		return out
 	}
-	eventually(t, "half of them have addresses", func() bool { return len(parts()) == len(all) })
+	polltest.Until(t, "half of them have addresses", func() bool { return len(parts()) == len(all) })
 	if text := c.Networks.RangeWarning(); text != "" {
 		t.Errorf("with half of the range left: %s", text)
 	}
 	join(many)
-	eventually(t, "all have addresses", func() bool { return len(parts()) == len(all) })
-	eventually(t, "a warning", func() bool {
+	polltest.Until(t, "all have addresses", func() bool { return len(parts()) == len(all) })
+	polltest.Until(t, "a warning", func() bool {
 		told, err := c.Cluster.Events(t.Context(), cluster.EventQuery{Type: "networks_filling", Limit: 10})
 		return err == nil && len(told) == 1 && strings.Contains(told[0].Message, "% of overlay-range 10.176.0.0/20") && c.Networks.RangeWarning() != ""
 	})
@@ -57,7 +58,7 @@ func TestManyNodes(t *testing.T) {
 	for _, n := range all[100:103] {
 		boxOn(t, c, n, "x")
 	}
-	eventually(t, "three nodes to discover each other", func() bool {
+	polltest.Until(t, "three nodes to discover each other", func() bool {
 		for _, n := range all[100:103] {
 			if len(n.NetworkConfig().GetPeers()) != 2 {
 				return false
@@ -75,7 +76,7 @@ func TestManyNodes(t *testing.T) {
 	}
 	join(many + 1)
 	run(t, c)
-	eventually(t, "a new node to have addresses", func() bool { return len(all[many].NetworkConfig().GetPrefixes()) == 1 })
+	polltest.Until(t, "a new node to have addresses", func() bool { return len(all[many].NetworkConfig().GetPrefixes()) == 1 })
 	last := netip.MustParsePrefix(all[many].NetworkConfig().GetPrefixes()[0])
 	for p, n := range parts() {
 		if n != all[many] && p.Overlaps(last) {

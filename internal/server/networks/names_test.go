@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
+	"github.com/cloister-dev/cloister/internal/lib/polltest"
 	"github.com/cloister-dev/cloister/internal/server"
 	"github.com/cloister-dev/cloister/internal/server/servertest"
 )
@@ -22,14 +23,14 @@ func TestNodesGetCustomNames(t *testing.T) {
 		}
 	}
 	boxOn(t, c, c.Node, "x")
-	eventually(t, "the node knows the names", func() bool { return len(c.Node.NetworkConfig().GetNames()) == 2 })
+	polltest.Until(t, "the node knows the names", func() bool { return len(c.Node.NetworkConfig().GetNames()) == 2 })
 	if n := c.Node.NetworkConfig().GetNames()[0]; n.GetNetwork() != "x" || n.GetName() != "mirror" || n.GetAddress() != "192.0.2.7" {
 		t.Errorf("node received name %v", n)
 	}
 	if n, err := c.Networks.SetNames(t.Context(), "x", map[string]string{"old-x": ""}); err != nil || len(n.Names) != 1 {
 		t.Errorf("names after deleting one: %v, %v", n.Names, err)
 	}
-	eventually(t, "the node to drop the name", func() bool { return len(c.Node.NetworkConfig().GetNames()) == 1 })
+	polltest.Until(t, "the node to drop the name", func() bool { return len(c.Node.NetworkConfig().GetNames()) == 1 })
 	for what, tc := range map[string]struct {
 		network, name, address string
 		want                   error
@@ -47,5 +48,5 @@ func TestNodesGetCustomNames(t *testing.T) {
 func TestEagerPrefixes(t *testing.T) {
 	c := servertest.NewCluster(t, func(cfg *server.Config) { cfg.NetworksPreallocate = true })
 	run(t, c)
-	eventually(t, "the node has addresses", func() bool { return len(c.Node.NetworkConfig().GetPrefixes()) == 1 })
+	polltest.Until(t, "the node has addresses", func() bool { return len(c.Node.NetworkConfig().GetPrefixes()) == 1 })
 }

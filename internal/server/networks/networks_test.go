@@ -10,6 +10,7 @@ import (
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
+	"github.com/cloister-dev/cloister/internal/lib/polltest"
 	"github.com/cloister-dev/cloister/internal/server/nodes"
 	"github.com/cloister-dev/cloister/internal/server/sandboxes"
 	"github.com/cloister-dev/cloister/internal/server/servertest"
@@ -22,20 +23,6 @@ func run(t *testing.T, c *servertest.Cluster) {
 	ended := make(chan struct{})
 	go func() { defer close(ended); c.Networks.Run(ctx) }()
 	t.Cleanup(func() { cancel(); <-ended })
-}
-
-func eventually(t *testing.T, what string, ok func() bool) {
-	t.Helper()
-	tick := time.NewTicker(time.Millisecond)
-	defer tick.Stop()
-	limit := time.After(20 * time.Second)
-	for !ok() {
-		select {
-		case <-tick.C:
-		case <-limit:
-			t.Fatalf("timed out waiting for: %s", what)
-		}
-	}
 }
 
 // boxOn creates a sandbox on a node.
@@ -70,7 +57,7 @@ func TestNodesGetRemoteMembers(t *testing.T) {
 	}
 	here, there := boxOn(t, c, one, "x"), boxOn(t, c, two, "x")
 	boxOn(t, c, two, "y")
-	eventually(t, "each node knows the other's member", func() bool {
+	polltest.Until(t, "each node knows the other's member", func() bool {
 		return len(one.NetworkConfig().GetMembers()) == 1 && len(two.NetworkConfig().GetMembers()) == 1 && len(one.NetworkConfig().GetPeers()) == 1
 	})
 	if m, p := one.NetworkConfig().GetMembers()[0], one.NetworkConfig().GetPeers()[0]; m.GetSandboxId() != string(there.ID) || m.GetAddress() != there.Address || p.GetNodeId() != "bbbbbb" || string(p.GetPublicKey()) != "key of bbbbbb" {
@@ -85,7 +72,7 @@ func TestNodesGetRemoteMembers(t *testing.T) {
 	if _, err := c.Sandboxes.Pause(t.Context(), there.ID, types.CheckpointMemory); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "the first node to drop the paused member", func() bool { return len(one.NetworkConfig().GetMembers()) == 0 })
+	polltest.Until(t, "the first node to drop the paused member", func() bool { return len(one.NetworkConfig().GetMembers()) == 0 })
 	if err := c.Networks.Remove(t.Context(), "x"); !errors.Is(err, errdefs.ErrConflict) {
 		t.Errorf("a network with sandboxes in it was removed: %v", err)
 	}
@@ -103,7 +90,7 @@ func TestPrefixesSurviveRestart(t *testing.T) {
 	c.Join(t, next)
 	c.Join(t, c.Node)
 	run(t, c)
-	eventually(t, "a new node has a prefix", func() bool { return len(next.NetworkConfig().GetPrefixes()) == 1 })
+	polltest.Until(t, "a new node has a prefix", func() bool { return len(next.NetworkConfig().GetPrefixes()) == 1 })
 	if got := next.NetworkConfig().GetPrefixes()[0]; got == before[0] {
 		t.Errorf("prefix %s was allocated to a second node", got)
 	}

@@ -16,6 +16,7 @@ import (
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
+	"github.com/cloister-dev/cloister/internal/lib/polltest"
 )
 
 func errCompacted() error { return rpctypes.ErrCompacted }
@@ -112,11 +113,11 @@ func TestRunFollowsOtherMembers(t *testing.T) {
 		if _, err := s.keys.create(t.Context(), k.ID, k); err != nil {
 			t.Fatal(err)
 		}
-		eventually(t, "the key appears", func() bool { _, err := s.KeyByHash("he"); return err == nil })
+		polltest.Until(t, "the key appears", func() bool { _, err := s.KeyByHash("he"); return err == nil })
 		if _, err := s.keys.remove(t.Context(), k.ID); err != nil {
 			t.Fatal(err)
 		}
-		eventually(t, "the key is gone", func() bool { _, err := s.KeyByHash("he"); return err != nil })
+		polltest.Until(t, "the key is gone", func() bool { _, err := s.KeyByHash("he"); return err != nil })
 	})
 }
 

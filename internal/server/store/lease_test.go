@@ -11,6 +11,7 @@ import (
 
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
+	"github.com/cloister-dev/cloister/internal/lib/polltest"
 )
 
 // attend renews p until the returned function is called.
@@ -47,7 +48,7 @@ func TestAttend(t *testing.T) {
 	onBothBackends(t, func(t *testing.T, s *Store) {
 		p := Presence{Role: types.RoleProxy, ID: "aaaaaa", Name: "edge", Address: "10.0.0.1:80", Version: "v1", Since: start}
 		leave := attend(t, s, p, time.Minute)
-		eventually(t, "the presence record to exist", func() bool { return len(listPresences(t, s)) == 1 })
+		polltest.Until(t, "the presence record to exist", func() bool { return len(listPresences(t, s)) == 1 })
 		if diff := cmp.Diff([]Presence{p}, listPresences(t, s)); diff != "" {
 			t.Error(diff)
 		}
@@ -71,9 +72,9 @@ func TestAttend(t *testing.T) {
 func TestPresenceExpiresAfterStop(t *testing.T) {
 	onBothBackends(t, func(t *testing.T, s *Store) {
 		leave := attend(t, s, Presence{Role: types.RoleProxy, ID: "aaaaaa"}, MinTTL)
-		eventually(t, "the presence record to exist", func() bool { return len(listPresences(t, s)) == 1 })
+		polltest.Until(t, "the presence record to exist", func() bool { return len(listPresences(t, s)) == 1 })
 		leave()
-		eventually(t, "the record is gone", func() bool { return len(listPresences(t, s)) == 0 })
+		polltest.Until(t, "the record is gone", func() bool { return len(listPresences(t, s)) == 0 })
 	})
 }
 
@@ -81,12 +82,12 @@ func TestPresenceExpiresAfterStop(t *testing.T) {
 func TestAttendRecreatesExpiredRecord(t *testing.T) {
 	onBothBackends(t, func(t *testing.T, s *Store) {
 		attend(t, s, Presence{Role: types.RoleProxy, ID: "aaaaaa"}, MinTTL)
-		eventually(t, "the presence record to exist", func() bool { return len(listPresences(t, s)) == 1 })
+		polltest.Until(t, "the presence record to exist", func() bool { return len(listPresences(t, s)) == 1 })
 		first := leaseOf(t, s)
 		if _, err := s.client.Revoke(t.Context(), first); err != nil {
 			t.Fatal(err)
 		}
-		eventually(t, "the presence record to be restored", func() bool { next := leaseOf(t, s); return next != 0 && next != first })
+		polltest.Until(t, "the presence record to be restored", func() bool { next := leaseOf(t, s); return next != 0 && next != first })
 	})
 }
 
@@ -107,10 +108,10 @@ func TestAttendTakesOver(t *testing.T) {
 	onBothBackends(t, func(t *testing.T, s *Store) {
 		p := Presence{Role: types.RoleProxy, ID: "aaaaaa", Name: "before"}
 		leave := attend(t, s, p, time.Minute)
-		eventually(t, "the first record to exist", func() bool { return len(listPresences(t, s)) == 1 })
+		polltest.Until(t, "the first record to exist", func() bool { return len(listPresences(t, s)) == 1 })
 		p.Name = "after"
 		attend(t, s, p, time.Minute)
-		eventually(t, "the second record to exist", func() bool { return listPresences(t, s)[0].Name == "after" })
+		polltest.Until(t, "the second record to exist", func() bool { return listPresences(t, s)[0].Name == "after" })
 		leave()
 		if all := listPresences(t, s); len(all) != 1 || all[0].Name != "after" {
 			t.Errorf("%+v", all)
@@ -128,7 +129,7 @@ func TestPresenceExpires(t *testing.T) {
 		if len(listPresences(t, s)) != 1 {
 			t.Error("the record does not exist")
 		}
-		eventually(t, "the record is gone", func() bool { return len(listPresences(t, s)) == 0 })
+		polltest.Until(t, "the record is gone", func() bool { return len(listPresences(t, s)) == 0 })
 	})
 }
 

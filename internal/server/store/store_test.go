@@ -103,20 +103,6 @@ func run(t *testing.T, s *Store) {
 	})
 }
 
-// eventually polls cond until a background watch makes it true.
-func eventually(t *testing.T, what string, cond func() bool) {
-	t.Helper()
-	deadline, tick := time.After(10*time.Second), time.NewTicker(time.Millisecond)
-	defer tick.Stop()
-	for !cond() {
-		select {
-		case <-tick.C:
-		case <-deadline:
-			t.Fatalf("timed out waiting until %s", what)
-		}
-	}
-}
-
 func TestSecondOpenIsRejected(t *testing.T) {
 	dir := t.TempDir()
 	s := open(t, dir)

@@ -23,6 +23,7 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/safedial"
 	"github.com/cloister-dev/cloister/internal/core/types"
+	"github.com/cloister-dev/cloister/internal/lib/polltest"
 	"github.com/cloister-dev/cloister/internal/server/cluster"
 	"github.com/cloister-dev/cloister/internal/server/webhook"
 )
@@ -156,9 +157,10 @@ func TestDeliveriesAreSignedAndOrdered(t *testing.T) {
 			t.Fatalf("event %d is %+v", i, e)
 		}
 	}
-	for sent, err := hs.Get(course, made.ID); err != nil || len(sent.Deliveries) < 20; sent, err = hs.Get(course, made.ID) {
-		<-time.After(time.Millisecond) // the last response is in flight
-	}
+	polltest.Until(t, "the last delivery to be recorded", func() bool {
+		sent, err := hs.Get(course, made.ID)
+		return err == nil && len(sent.Deliveries) >= 20
+	})
 	stop()
 	appendEvents(t, h, cluster.Event{Type: "killed", Project: "course", SandboxID: "a"})
 	hs, _, _ = start(t, dir, p, address(r))

@@ -13,6 +13,7 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/mutate"
 	"github.com/google/go-containerregistry/pkg/v1/tarball"
 
+	"github.com/cloister-dev/cloister/internal/lib/seedtest"
 	"github.com/cloister-dev/cloister/test/emulator"
 	"github.com/cloister-dev/cloister/test/harness"
 	"github.com/cloister-dev/cloister/test/registry"
@@ -39,7 +40,7 @@ type extraction struct {
 func newExtraction(t *testing.T) *extraction {
 	t.Helper()
 	harness.NeedRoot(t)
-	e := &extraction{t: t, seed: harness.Seed(t, "TEST_SEED"), tools: harness.Tree(t, "../../treeprobe"), dir: t.TempDir()}
+	e := &extraction{t: t, seed: seedtest.Seed(t, "TEST_SEED"), tools: harness.Tree(t, "../../treeprobe"), dir: t.TempDir()}
 	const tar = "tar --format=posix --numeric-owner --xattrs --xattrs-include='*'"
 	e.onHost(fmt.Sprintf("treeprobe change source/data %d devices; %s -cf layer.tar -C source data; %[2]s -xpf layer.tar --delay-directory-restore", e.seed, tar))
 	layer, err := tarball.LayerFromFile(filepath.Join(e.dir, "layer.tar"))

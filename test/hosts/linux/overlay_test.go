@@ -10,6 +10,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/cloister-dev/cloister/internal/lib/seedtest"
 	"github.com/cloister-dev/cloister/test/harness"
 )
 
@@ -61,7 +62,7 @@ func (l *layers) add() string {
 // each kind of save.
 func TestOverlayMatchesLinux(t *testing.T) {
 	harness.NeedRoot(t)
-	l := &layers{t: t, tools: harness.Tree(t, "../../treeprobe"), dir: t.TempDir(), seed: harness.Seed(t, "TEST_SEED")}
+	l := &layers{t: t, tools: harness.Tree(t, "../../treeprobe"), dir: t.TempDir(), seed: seedtest.Seed(t, "TEST_SEED")}
 	c := harness.NewCluster(t, harness.Shape{Nodes: 2, Tree: l.tools})
 	s := &sandbox{t: t, daemon: c.Server}
 	const enter = "set -e; mkdir -p /layers; cd /layers; "
