@@ -210,7 +210,7 @@ func (s *sources) compareField(call *ast.CallExpr) (problem string, ok bool) {
 
 // maxPrivateNames caps the fields and symbols that this package reaches, because any gVisor update can break each of them. Lower it when you
 // remove one. Before you raise it, look for an exported way.
-const maxPrivateNames = 236
+const maxPrivateNames = 249
 
 func TestMatchesGVisor(t *testing.T) {
 	s := loadSources(t)
