@@ -6,7 +6,6 @@ import (
 
 	"github.com/cloister-dev/cloister/internal/core/types"
 	agentv1 "github.com/cloister-dev/cloister/internal/rpc/gen/agent/v1"
-	"github.com/cloister-dev/cloister/internal/rpc/wire"
 )
 
 // Fetch makes a node fetch an image or checkpoint from its peers, unless it already has it.
@@ -15,10 +14,6 @@ func (c *Cluster) Fetch(ctx context.Context, node types.NodeID, req *agentv1.Fet
 	if what == "" || req.GetWarm() == nil && !c.Images.Lacks(node, what) {
 		return nil
 	}
-	agent, err := c.Agent(node)
-	if err != nil {
-		return err
-	}
 	if req.Peers == nil {
 		req.Peers = c.Images.Peers(node, what)
 	}
@@ -26,8 +21,8 @@ func (c *Cluster) Fetch(ctx context.Context, node types.NodeID, req *agentv1.Fet
 	if req.GetReplica() { // the bucket has no other genuine checkpoints
 		req.Keys = c.CopyKeys(what)
 	}
-	if _, err := agent.Fetch(ctx, req); err != nil {
-		return fmt.Errorf("node %s: fetch %s: %w", node, what, wire.FromNode(node, err))
+	if _, err := Send(ctx, c, node, AgentClient.Fetch, req); err != nil {
+		return fmt.Errorf("node %s: fetch %s: %w", node, what, err)
 	}
 	if !req.GetReplica() {
 		c.Images.Set(node, what, true)

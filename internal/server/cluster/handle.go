@@ -25,16 +25,24 @@ func (c *Cluster) Agent(node types.NodeID) (agentv1connect.AgentServiceClient, e
 // AgentClient is the client of a node.
 type AgentClient = agentv1connect.AgentServiceClient
 
-// Call sends one request to a node, with CallDeadline. method is one of AgentClient. Errors: ErrUnavailable, and those of the node.
-func Call[Req, Resp any](ctx context.Context, c *Cluster, node types.NodeID, method func(AgentClient, context.Context, *Req) (*Resp, error), req *Req) (*Resp, error) {
+// Method is a method of AgentClient, such as AgentClient.Kill.
+type Method[Req, Resp any] = func(AgentClient, context.Context, *Req) (*Resp, error)
+
+// Send sends one request to a node. Errors: ErrUnavailable, and those of the node.
+func Send[Req, Resp any](ctx context.Context, c *Cluster, node types.NodeID, method Method[Req, Resp], req *Req) (*Resp, error) {
 	agent, err := c.Agent(node)
 	if err != nil {
 		return nil, err
 	}
-	ctx, cancel := context.WithTimeout(ctx, c.Limits.CallDeadline)
-	defer cancel()
 	resp, err := method(agent, ctx, req)
 	return resp, wire.FromNode(node, err)
+}
+
+// Call is Send with CallDeadline.
+func Call[Req, Resp any](ctx context.Context, c *Cluster, node types.NodeID, method Method[Req, Resp], req *Req) (*Resp, error) {
+	ctx, cancel := context.WithTimeout(ctx, c.Limits.CallDeadline)
+	defer cancel()
+	return Send(ctx, c, node, method, req)
 }
 
 // pollInterval is the polling interval for a sandbox in a transient state.
@@ -139,33 +147,33 @@ func (c *Cluster) Refresh(ctx context.Context, h Handle) (types.Sandbox, error) 
 	return c.IndexResponse(h.Sandbox.NodeID, resp.GetSandbox())
 }
 
-// Command runs command, and retries it while the sandbox is in a transient state or its node restarts. If the sandbox moves to another
-// node, Command updates h, so command must read h on every call.
-func (c *Cluster) Command(ctx context.Context, h *Handle, command func(context.Context) error) error {
+// Command sends a request about a sandbox, and retries it while the sandbox is in a transient state or its node restarts. If the sandbox
+// moves to another node, Command updates h.
+func Command[Req, Resp any](ctx context.Context, c *Cluster, h *Handle, method Method[Req, Resp], req *Req) (*Resp, error) {
 	for {
 		began := time.Now()
-		err := wire.FromNode(h.Sandbox.NodeID, command(ctx))
-		if errors.Is(err, errdefs.ErrUnavailable) && c.followRestart(ctx, h, began) {
+		resp, err := method(h.Agent, ctx, req)
+		if err = wire.FromNode(h.Sandbox.NodeID, err); errors.Is(err, errdefs.ErrUnavailable) && c.followRestart(ctx, h, began) {
 			continue
 		}
 		if !concernsState(err) {
-			return err
+			return resp, err
 		}
 		if c.followMove(ctx, h) {
 			continue
 		}
 		box, lookErr := c.Refresh(ctx, *h)
 		if errors.Is(lookErr, errdefs.ErrUnavailable) { // the node may have shut down, so the refusal is not known to be final
-			return lookErr
+			return nil, lookErr
 		}
 		if lookErr != nil || !isTransient(box.State) {
-			return err
+			return nil, err
 		}
 		if h.Locked && box.State == types.StateMigrating {
-			return errdefs.Unavailablef("its move was interrupted; retry in a few seconds")
+			return nil, errdefs.Unavailablef("its move was interrupted; retry in a few seconds")
 		}
 		if retry.Wait(ctx, pollInterval); ctx.Err() != nil {
-			return err
+			return nil, err
 		}
 	}
 }
@@ -176,14 +184,14 @@ func concernsState(err error) bool {
 }
 
 // ShortCommand is Command with CallDeadline for each attempt, and CreateDeadline for all.
-func (c *Cluster) ShortCommand(ctx context.Context, h *Handle, command func(context.Context) error) error {
+func ShortCommand[Req, Resp any](ctx context.Context, c *Cluster, h *Handle, method Method[Req, Resp], req *Req) (*Resp, error) {
 	ctx, cancel := context.WithTimeout(ctx, c.Limits.CreateDeadline)
 	defer cancel()
-	return c.Command(ctx, h, func(ctx context.Context) error {
+	return Command(ctx, c, h, func(agent AgentClient, ctx context.Context, req *Req) (*Resp, error) {
 		ctx, cancel := context.WithTimeout(ctx, c.Limits.CallDeadline)
 		defer cancel()
-		return command(ctx)
-	})
+		return method(agent, ctx, req)
+	}, req)
 }
 
 // followMove updates h if the sandbox has moved or is moving to another node, and reports whether it did.

@@ -24,12 +24,7 @@ func (m *nodeEntry) evacuationReason() string {
 
 // Evacuation returns how far a node's evacuation has come, by its last report.
 func (f *NodeTable) Evacuation(id types.NodeID) agentv1.Evacuation {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	if m := f.members[id]; m != nil {
-		return m.load.Evacuation
-	}
-	return agentv1.Evacuation_EVACUATION_UNSPECIFIED
+	return readNode(f, id, func(m *nodeEntry) agentv1.Evacuation { return m.load.Evacuation })
 }
 
 // IsEvacuating reports whether a node starts nothing, because it is evacuated or its host shuts down.

@@ -10,24 +10,24 @@ import (
 	"github.com/cloister-dev/cloister/internal/server/scheduler"
 )
 
-// DiskPressure returns the node's last reported reason for disk pressure, or "" if it has none.
-func (f *NodeTable) DiskPressure(id types.NodeID) string {
+// readNode returns a value of a node's entry under the table's mutex, or the zero value for an unknown node.
+func readNode[T any](f *NodeTable, id types.NodeID, read func(*nodeEntry) T) (value T) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if m := f.members[id]; m != nil {
-		return m.load.DiskPressure
+		value = read(m)
 	}
-	return ""
+	return value
+}
+
+// DiskPressure returns the node's last reported reason for disk pressure, or "" if it has none.
+func (f *NodeTable) DiskPressure(id types.NodeID) string {
+	return readNode(f, id, func(m *nodeEntry) string { return m.load.DiskPressure })
 }
 
 // AdmitsToReserve reports whether a node with disk pressure still serves a project.
 func (f *NodeTable) AdmitsToReserve(id types.NodeID, p types.Project) bool {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	if m := f.members[id]; m != nil {
-		return m.load.Reserve.Admits(p)
-	}
-	return false
+	return readNode(f, id, func(m *nodeEntry) bool { return m.load.Reserve.Admits(p) })
 }
 
 // IsOnlySchedulable reports whether no other node accepts new sandboxes.
@@ -44,10 +44,7 @@ func (f *NodeTable) NameOf(id types.NodeID) string {
 
 // IsReporting reports whether a node has sent a full report and is ready.
 func (f *NodeTable) IsReporting(id types.NodeID) bool {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	m := f.members[id]
-	return m != nil && m.reported && m.state == types.NodeReady
+	return readNode(f, id, func(m *nodeEntry) bool { return m.reported && m.state == types.NodeReady })
 }
 
 // HasUnregistered reports whether the server started recently and some node has not registered yet.
@@ -85,13 +82,7 @@ func btoi(b bool) int {
 
 // Peer returns the address at which other nodes reach a node.
 func (f *NodeTable) Peer(id types.NodeID) *agentv1.Peer {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	p := &agentv1.Peer{NodeId: string(id)}
-	if m := f.members[id]; m != nil {
-		p.Address = m.record.Address
-	}
-	return p
+	return &agentv1.Peer{NodeId: string(id), Address: readNode(f, id, func(m *nodeEntry) string { return m.record.Address })}
 }
 
 // Record returns a node's record with its current state and labels.
@@ -123,20 +114,12 @@ func (f *NodeTable) SchedulableSize() (size int) {
 
 // Compatibility returns the properties of a node that its checkpoints depend on, or nil if the node is unknown.
 func (f *NodeTable) Compatibility(id types.NodeID) *types.Compatibility {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	if m := f.members[id]; m != nil {
-		return m.compat
-	}
-	return nil
+	return readNode(f, id, func(m *nodeEntry) *types.Compatibility { return m.compat })
 }
 
 // IsDown reports whether a known node is down. That includes a live node that has not registered with this server yet: see AwaitNode.
 func (f *NodeTable) IsDown(id types.NodeID) bool {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	m := f.members[id]
-	return m != nil && (m.state == types.NodeDown || m.epoch == 0)
+	return readNode(f, id, func(m *nodeEntry) bool { return m.state == types.NodeDown || m.epoch == 0 })
 }
 
 // IsReady reports whether a node is sending heartbeats.
@@ -222,10 +205,7 @@ func (f *NodeTable) MarkDisconnected(id types.NodeID, now time.Time) {
 
 // HasReported reports whether a node has sent a full report since it registered.
 func (f *NodeTable) HasReported(id types.NodeID) bool {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	m := f.members[id]
-	return m != nil && m.reported
+	return readNode(f, id, func(m *nodeEntry) bool { return m.reported })
 }
 
 // MarkReported records that a node has sent a full report.

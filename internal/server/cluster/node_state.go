@@ -224,18 +224,10 @@ func (f *NodeTable) RecordOutcome(id types.NodeID, failed bool, now time.Time) {
 
 // Allocated returns the resources that a node has reported as allocated.
 func (f *NodeTable) Allocated(id types.NodeID) types.Resources {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	if m := f.members[id]; m != nil {
-		return m.load.Allocated
-	}
-	return types.Resources{}
+	return readNode(f, id, func(m *nodeEntry) types.Resources { return m.load.Allocated })
 }
 
 // IsDraining reports whether a node's drain is in progress.
 func (f *NodeTable) IsDraining(id types.NodeID) bool {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	m := f.members[id]
-	return m != nil && m.settings.Drain.Active()
+	return readNode(f, id, func(m *nodeEntry) bool { return m.settings.Drain.Active() })
 }

@@ -311,12 +311,7 @@ func (f *NodeTable) RecordOf(id types.NodeID) *types.Node {
 }
 
 func (f *NodeTable) epochOf(id types.NodeID) int64 {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	if m := f.members[id]; m != nil {
-		return m.epoch
-	}
-	return 0
+	return readNode(f, id, func(m *nodeEntry) int64 { return m.epoch })
 }
 
 // Place runs the scheduler. It holds the lock instead of copying the views, because scheduler.Place is pure and takes microseconds.
@@ -343,7 +338,5 @@ func (f *NodeTable) List(now time.Time) []Node {
 
 // Has reports whether a node has ever registered.
 func (f *NodeTable) Has(id types.NodeID) bool {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	return f.members[id] != nil
+	return readNode(f, id, func(*nodeEntry) bool { return true })
 }

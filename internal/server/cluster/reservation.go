@@ -47,12 +47,7 @@ func (f *NodeTable) Reserve(node types.NodeID, size types.Resources, runs bool) 
 
 // InFlight returns the number of reservations on a node.
 func (f *NodeTable) InFlight(node types.NodeID) int {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	if m := f.members[node]; m != nil {
-		return m.inFlight
-	}
-	return 0
+	return readNode(f, node, func(m *nodeEntry) int { return m.inFlight })
 }
 
 // hold requires the table's mu.

@@ -134,15 +134,11 @@ func (v *copyView) unrecordedReplicas(alive func(types.SandboxID) bool) map[stri
 // AdoptReplica recovers the sandbox of an unrecorded replica on the node that has the replica. The caller must make sure that no silent node
 // can have the sandbox. Errors: ErrConflict if the sandbox exists, ErrUnsupported if the replica does not describe its sandbox.
 func (mg *Migrator) AdoptReplica(ctx context.Context, node types.NodeID, checkpoint string) error {
-	agent, err := mg.cluster.Agent(node)
-	if err != nil {
-		return err
-	}
 	ctx, cancel := context.WithTimeout(ctx, moveDeadline)
 	defer cancel()
-	resp, err := agent.Fetch(ctx, &agentv1.FetchRequest{CheckpointId: checkpoint, Replica: true})
+	resp, err := cluster.Send(ctx, mg.cluster, node, cluster.AgentClient.Fetch, &agentv1.FetchRequest{CheckpointId: checkpoint, Replica: true})
 	if err != nil {
-		return fmt.Errorf("read replica %s: %w", checkpoint, wire.FromNode(node, err))
+		return fmt.Errorf("read replica %s: %w", checkpoint, err)
 	}
 	box := resp.GetSandbox()
 	id := types.SandboxID(box.GetId())

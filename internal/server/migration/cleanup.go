@@ -164,14 +164,10 @@ func (mg *Migrator) forgetCopy(ctx context.Context, id types.SandboxID, at types
 }
 
 func (mg *Migrator) forgetAt(ctx context.Context, id types.SandboxID, at types.NodeID, below int64) error {
-	agent, err := mg.cluster.Agent(at)
-	if err != nil {
-		return err
-	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), mg.cluster.Limits.CallDeadline)
 	defer cancel()
-	resp, err := agent.Forget(cluster.Confirmed(ctx), &agentv1.ForgetRequest{Id: string(id), Below: below})
-	if err = wire.FromNode(at, err); err != nil {
+	resp, err := cluster.Send(cluster.Confirmed(ctx), mg.cluster, at, cluster.AgentClient.Forget, &agentv1.ForgetRequest{Id: string(id), Below: below})
+	if err != nil {
 		return err
 	}
 	mg.cluster.Nodes.UpdateLoad(at, resp.GetLoad())

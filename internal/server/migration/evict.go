@@ -203,18 +203,14 @@ func (e *eviction) evictImage(ctx context.Context, node types.NodeID, req *agent
 
 // evictToBucket has a node upload an image and then evict it. The node counts as a holder during the upload.
 func (e *eviction) evictToBucket(ctx context.Context, node types.NodeID, digest string, build buildRef) (low bool, err error) {
-	agent, err := e.cluster.Agent(node)
-	if err != nil {
-		return false, err
-	}
 	if !e.cluster.Images.Supplies(node, "", digest) { // other projects must not depend on its upload
 		return true, nil
 	}
 	key, name := e.cluster.CopyKeys(digest)[digest], e.cluster.ImageCopy(digest, build.id)
-	_, err = agent.StoreImageCopy(ctx, &agentv1.StoreImageCopyRequest{ImageDigest: digest, BuildId: build.id, Key: key, Name: name})
+	_, err = cluster.Send(ctx, e.cluster, node, cluster.AgentClient.StoreImageCopy, &agentv1.StoreImageCopyRequest{ImageDigest: digest, BuildId: build.id, Key: key, Name: name})
 	e.cluster.Images.InvalidateListing()
 	if err != nil {
-		return false, wire.FromNode(node, err)
+		return false, err
 	}
 	t, err := e.templates.Records.Template(ctx, string(build.template))
 	if err != nil && !errors.Is(err, errdefs.ErrNotFound) {

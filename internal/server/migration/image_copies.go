@@ -12,7 +12,6 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
 	agentv1 "github.com/cloister-dev/cloister/internal/rpc/gen/agent/v1"
-	"github.com/cloister-dev/cloister/internal/rpc/wire"
 	"github.com/cloister-dev/cloister/internal/server/cluster"
 	"github.com/cloister-dev/cloister/internal/server/templates"
 )
@@ -129,13 +128,9 @@ func (mg *Migrator) removeObsolete(ctx context.Context, node types.NodeID, copie
 	if err != nil {
 		return fmt.Errorf("read the templates: %w", err)
 	}
-	agent, err := mg.cluster.Agent(node)
-	if err != nil {
-		return err
-	}
 	for _, name := range obsoleteCopies(copies, all) {
-		if _, err := agent.RemoveImageCopy(ctx, &agentv1.RemoveImageCopyRequest{Name: name}); err != nil {
-			return fmt.Errorf("node %s: remove image %s from the bucket: %w", node, name, wire.FromNode(node, err))
+		if _, err := cluster.Send(ctx, mg.cluster, node, cluster.AgentClient.RemoveImageCopy, &agentv1.RemoveImageCopyRequest{Name: name}); err != nil {
+			return fmt.Errorf("node %s: remove image %s from the bucket: %w", node, name, err)
 		}
 	}
 	return nil

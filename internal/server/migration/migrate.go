@@ -396,14 +396,10 @@ func (mg *Migrator) saveTimeout(id types.SandboxID, base time.Duration) time.Dur
 }
 
 func (mg *Migrator) arriveOnce(ctx context.Context, at types.NodeID, req *agentv1.ArriveRequest) (types.Sandbox, error) {
-	agent, err := mg.cluster.Agent(at)
-	if err != nil {
-		return types.Sandbox{}, err
-	}
 	ctx, cancel := context.WithTimeout(ctx, mg.saveTimeout(types.SandboxID(req.GetId()), mg.cluster.Limits.CreateDeadline))
 	defer cancel()
-	resp, err := agent.Arrive(ctx, req)
-	if err = wire.FromNode(at, err); err != nil {
+	resp, err := cluster.Send(ctx, mg.cluster, at, cluster.AgentClient.Arrive, req)
+	if err != nil {
 		return types.Sandbox{}, fmt.Errorf("activate sandbox %s on node %s: %w", req.GetId(), at, err)
 	}
 	mg.cluster.Nodes.UpdateLoad(at, resp.GetLoad())
@@ -438,14 +434,10 @@ func (mg *Migrator) rollBack(ctx context.Context, t *transfer, why error) error 
 
 // returnToSource continues a departed sandbox on its source node. The caller must ensure that no other node can activate it.
 func (mg *Migrator) returnToSource(ctx context.Context, id types.SandboxID, to types.NodeID, generation int64) error {
-	agent, err := mg.cluster.Agent(to)
-	if err != nil {
-		return err
-	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), mg.cluster.Limits.CreateDeadline)
 	defer cancel()
-	resp, err := agent.Return(ctx, &agentv1.ReturnRequest{Id: string(id), Generation: generation})
-	if err = wire.FromNode(to, err); err != nil { // the node still reports it as migrating, so the reconciler retries
+	resp, err := cluster.Send(ctx, mg.cluster, to, cluster.AgentClient.Return, &agentv1.ReturnRequest{Id: string(id), Generation: generation})
+	if err != nil { // the node still reports it as migrating, so the reconciler retries
 		return fmt.Errorf("return sandbox %s to node %s: %w", id, to, err)
 	}
 	mg.cluster.Nodes.UpdateLoad(to, resp.GetLoad())

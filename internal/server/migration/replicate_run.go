@@ -384,14 +384,10 @@ func (mg *Migrator) forgetReplica(ctx context.Context, node types.NodeID, checkp
 
 // deleteFromBucket has a node delete a checkpoint from the bucket.
 func (mg *Migrator) deleteFromBucket(ctx context.Context, node types.NodeID, checkpoint string) error {
-	agent, err := mg.cluster.Agent(node)
-	if err != nil {
-		return err
-	}
 	ctx, cancel := context.WithTimeout(ctx, mg.cluster.Limits.CallDeadline)
 	defer cancel()
-	_, err = agent.RemoveCheckpoint(ctx, &agentv1.RemoveCheckpointRequest{CheckpointId: checkpoint, Bucket: true})
-	if err = wire.FromNode(node, err); err != nil {
+	_, err := cluster.Send(ctx, mg.cluster, node, cluster.AgentClient.RemoveCheckpoint, &agentv1.RemoveCheckpointRequest{CheckpointId: checkpoint, Bucket: true})
+	if err != nil {
 		return fmt.Errorf("node %s: remove %s from the bucket: %w", node, checkpoint, err)
 	}
 	return mg.cluster.DeleteStored(ctx, checkpoint)

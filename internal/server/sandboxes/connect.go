@@ -214,13 +214,9 @@ func (c *Manager) resumeLocked(ctx context.Context, h cluster.Handle, req Connec
 	default: // a resume uses capacity, like a create
 		capacity = c.cluster.Nodes.Reserve(node, h.Sandbox.Resources, true)
 	}
-	var resp *agentv1.ResumeResponse
-	err := c.cluster.Command(ctx, &h, func(ctx context.Context) (err error) {
-		resp, err = h.Agent.Resume(ctx, &agentv1.ResumeRequest{
-			Id: string(id), Timeout: wire.TimeoutToWire(req.Timeout), ExtendOnly: true, Cold: req.Cold, AutoPause: req.AutoPause,
-			Permitted: true, Interrupted: req.interrupted, AllowDamaged: req.AllowDamaged, Reservation: capacity.ID(),
-		})
-		return err
+	resp, err := cluster.Command(ctx, c.cluster, &h, cluster.AgentClient.Resume, &agentv1.ResumeRequest{
+		Id: string(id), Timeout: wire.TimeoutToWire(req.Timeout), ExtendOnly: true, Cold: req.Cold, AutoPause: req.AutoPause,
+		Permitted: true, Interrupted: req.interrupted, AllowDamaged: req.AllowDamaged, Reservation: capacity.ID(),
 	})
 	c.cluster.Nodes.UpdateLoad(node, resp.GetLoad())
 	capacity.Release(nil)

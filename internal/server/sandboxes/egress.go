@@ -132,11 +132,7 @@ func (c *Manager) sendEgress(ctx context.Context, id types.SandboxID, rules *typ
 }
 
 func (c *Manager) commandEgress(ctx context.Context, h cluster.Handle, rules *types.EgressRules) (types.Sandbox, error) {
-	var resp *agentv1.SetEgressResponse
-	err := c.cluster.ShortCommand(ctx, &h, func(ctx context.Context) (err error) {
-		resp, err = h.Agent.SetEgress(ctx, &agentv1.SetEgressRequest{Id: string(h.Sandbox.ID), Egress: wire.EgressToWire(rules)})
-		return err
-	})
+	resp, err := cluster.ShortCommand(ctx, c.cluster, &h, cluster.AgentClient.SetEgress, &agentv1.SetEgressRequest{Id: string(h.Sandbox.ID), Egress: wire.EgressToWire(rules)})
 	if err != nil {
 		return types.Sandbox{}, egressError("set the outbound rules", &h.Sandbox, err)
 	}

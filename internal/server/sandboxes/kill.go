@@ -9,7 +9,6 @@ import (
 	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
 	agentv1 "github.com/cloister-dev/cloister/internal/rpc/gen/agent/v1"
-	"github.com/cloister-dev/cloister/internal/rpc/wire"
 	"github.com/cloister-dev/cloister/internal/server/cluster"
 )
 
@@ -77,14 +76,8 @@ func (c *Manager) KillUnchanged(ctx context.Context, box *types.Sandbox, reason 
 	if now, _ := c.cluster.Index.Get(box.ID); now.Generation != box.Generation || now.State != box.State || now.NodeID != box.NodeID {
 		return errdefs.Conflictf("sandbox %s has changed", box.ID)
 	}
-	agent, err := c.cluster.Agent(box.NodeID)
-	if err != nil {
-		return err
-	}
-	ctx, cancel := context.WithTimeout(ctx, c.cluster.Limits.CallDeadline)
-	defer cancel()
-	if _, err := agent.Kill(ctx, &agentv1.KillRequest{Id: string(box.ID), Reason: reason, Generation: box.Generation}); err != nil {
-		return fmt.Errorf("kill sandbox %s: %w", box.ID, wire.FromNode(box.NodeID, err))
+	if _, err := cluster.Call(ctx, c.cluster, box.NodeID, cluster.AgentClient.Kill, &agentv1.KillRequest{Id: string(box.ID), Reason: reason, Generation: box.Generation}); err != nil {
+		return fmt.Errorf("kill sandbox %s: %w", box.ID, err)
 	}
 	c.cluster.Tombstone(box.ID, reason)
 	c.cluster.Orphans.Ended(box.ID)

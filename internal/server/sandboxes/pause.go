@@ -59,11 +59,7 @@ func (c *Manager) pause(ctx context.Context, h cluster.Handle, req *agentv1.Paus
 	defer cancel()
 	defer c.cluster.MarkPausing(h, types.Cause(req.GetCause()), "")()
 	running := h.Sandbox.State != types.StatePaused
-	var resp *agentv1.PauseResponse
-	err := c.cluster.Command(ctx, &h, func(ctx context.Context) (err error) {
-		resp, err = h.Agent.Pause(ctx, req)
-		return err
-	})
+	resp, err := cluster.Command(ctx, c.cluster, &h, cluster.AgentClient.Pause, req)
 	if errors.Is(err, errdefs.ErrNotFound) {
 		return types.Sandbox{}, cluster.NotFound(id)
 	}

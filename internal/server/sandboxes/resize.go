@@ -90,7 +90,7 @@ func (c *Manager) rebootNow(ctx context.Context, h cluster.Handle, size types.Re
 	if err := c.cluster.Nodes.RecordOf(h.Sandbox.NodeID).Require(types.FeatureGPUs); err != nil && size.GPUs > 0 {
 		return types.Sandbox{}, err
 	}
-	return c.replaceGuest(ctx, &h, size, fmt.Sprintf("%s sandbox %s", verb, id), func(ctx context.Context) (guestResponse, error) {
-		return h.Agent.Resize(ctx, &agentv1.ResizeRequest{Id: string(id), Resources: wire.ResourcesToWire(size), Permitted: true})
+	return c.replaceGuest(ctx, &h, size, fmt.Sprintf("%s sandbox %s", verb, id), func() (guestResponse, error) {
+		return cluster.Command(ctx, c.cluster, &h, cluster.AgentClient.Resize, &agentv1.ResizeRequest{Id: string(id), Resources: wire.ResourcesToWire(size), Permitted: true})
 	})
 }

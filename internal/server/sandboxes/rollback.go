@@ -47,8 +47,8 @@ func (c *Manager) rollBackNow(ctx context.Context, h cluster.Handle, snapshot, c
 		return types.Sandbox{}, err
 	}
 	defer release()
-	return c.replaceGuest(ctx, &h, h.Sandbox.Resources, fmt.Sprintf("roll sandbox %s back to %s", id, snapshot), func(ctx context.Context) (guestResponse, error) {
-		return h.Agent.Rollback(ctx, &agentv1.RollbackRequest{Id: string(id), CheckpointId: checkpoint, Permitted: true})
+	return c.replaceGuest(ctx, &h, h.Sandbox.Resources, fmt.Sprintf("roll sandbox %s back to %s", id, snapshot), func() (guestResponse, error) {
+		return cluster.Command(ctx, c.cluster, &h, cluster.AgentClient.Rollback, &agentv1.RollbackRequest{Id: string(id), CheckpointId: checkpoint, Permitted: true})
 	})
 }
 
@@ -59,7 +59,7 @@ type guestResponse interface {
 }
 
 // replaceGuest sends a command that gives a sandbox a new guest of a size. op starts its error. The caller holds the sandbox's lock.
-func (c *Manager) replaceGuest(ctx context.Context, h *cluster.Handle, size types.Resources, op string, send func(context.Context) (guestResponse, error)) (types.Sandbox, error) {
+func (c *Manager) replaceGuest(ctx context.Context, h *cluster.Handle, size types.Resources, op string, send func() (guestResponse, error)) (types.Sandbox, error) {
 	if err := c.checkGuestStart(&h.Sandbox); err != nil {
 		return types.Sandbox{}, err
 	}
@@ -67,11 +67,7 @@ func (c *Manager) replaceGuest(ctx context.Context, h *cluster.Handle, size type
 		return types.Sandbox{}, err
 	}
 	return c.admission.WithQuota(ctx, &h.Sandbox, size, func() (types.Sandbox, error) {
-		var resp guestResponse
-		err := c.cluster.Command(ctx, h, func(ctx context.Context) (err error) {
-			resp, err = send(ctx)
-			return err
-		})
+		resp, err := send()
 		if err != nil {
 			return types.Sandbox{}, fmt.Errorf("%s: %w", op, err)
 		}

@@ -91,11 +91,7 @@ func (c *Manager) takeSnapshot(ctx context.Context, id types.SandboxID, req Snap
 
 // save creates a checkpoint on the node, and cleans up if the outcome is unknown. It updates h if the sandbox moves first.
 func (c *Manager) save(ctx context.Context, h *cluster.Handle, msg *agentv1.SnapshotRequest) (*agentv1.Checkpoint, error) {
-	var resp *agentv1.SnapshotResponse
-	err := c.cluster.Command(ctx, h, func(ctx context.Context) (err error) {
-		resp, err = h.Agent.Snapshot(ctx, msg)
-		return err
-	})
+	resp, err := cluster.Command(ctx, c.cluster, h, cluster.AgentClient.Snapshot, msg)
 	switch {
 	case errors.Is(err, errdefs.ErrNotFound):
 		return nil, cluster.NotFound(h.Sandbox.ID)

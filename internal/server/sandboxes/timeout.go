@@ -49,12 +49,8 @@ func (c *Manager) sendTimeout(ctx context.Context, h cluster.Handle, timeout tim
 	if h.Sandbox.State == types.StatePaused {
 		return types.Sandbox{}, errdefs.Conflictf("sandbox %s is paused and has no timeout until it is resumed; connect to it with a timeout instead", id)
 	}
-	var resp *agentv1.SetTimeoutResponse
-	err := c.cluster.ShortCommand(ctx, &h, func(ctx context.Context) (err error) {
-		resp, err = h.Agent.SetTimeout(ctx, &agentv1.SetTimeoutRequest{
-			Id: string(id), Timeout: wire.TimeoutToWire(timeout), ExtendOnly: extend,
-		})
-		return err
+	resp, err := cluster.ShortCommand(ctx, c.cluster, &h, cluster.AgentClient.SetTimeout, &agentv1.SetTimeoutRequest{
+		Id: string(id), Timeout: wire.TimeoutToWire(timeout), ExtendOnly: extend,
 	})
 	if errors.Is(err, errdefs.ErrNotFound) {
 		return types.Sandbox{}, cluster.NotFound(id)
