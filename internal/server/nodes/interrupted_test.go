@@ -137,6 +137,9 @@ func (n unresumableNode) Resume(context.Context, *agentv1.ResumeRequest) (*agent
 }
 
 func (n unresumableNode) Pause(ctx context.Context, req *agentv1.PauseRequest) (*agentv1.PauseResponse, error) {
+	if req.GetCause() == string(types.CauseMove) {
+		return n.Node.Pause(ctx, req)
+	}
 	resp, err := n.Get(ctx, &agentv1.GetRequest{Id: req.GetId()})
 	if err != nil {
 		return nil, err
@@ -152,11 +155,10 @@ func TestFailingResumeDoesNotRetainItsQuota(t *testing.T) {
 			c := servertest.NewCluster(t, nil)
 			servertest.Run(t, c)
 			box := servertest.MustCreate(t, c, sandboxes.CreateRequest{Timeout: time.Hour})
-			c.Node.FailOn("Resume", servertest.Fault{Err: wire.ToConnectError(refusal)})
+			c.Agents.Set(c.Node.ID, unresumableNode{c.Node, refusal})
 			if _, err := c.Sandboxes.PauseFor(t.Context(), box.ID, types.CauseMove, ""); err != nil {
 				t.Fatal(err)
 			}
-			c.Agents.Set(c.Node.ID, unresumableNode{c.Node, refusal})
 			servertest.Advance(t, c, 90*time.Minute, c.Node)
 			now, _ := c.Cluster.Index.Get(box.ID)
 			if _, use := c.Cluster.Quotas.Of(box.Project); use.Sandboxes != want || now.State != types.StatePaused {
