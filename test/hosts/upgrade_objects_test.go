@@ -25,12 +25,12 @@ func TestOlderObjectsOpen(t *testing.T) {
 // openObjectsOf tests the release 0.minor.
 func openObjectsOf(t *testing.T, commit string, minor int) {
 	t.Helper()
-	old := harness.Release(t, commit)
-	c := harness.NewCluster(t, harness.Shape{AllInOne: true, Program: old})
+	program := harness.Release(t, commit)
+	c := harness.NewCluster(t, harness.Shape{AllInOne: true, Program: program})
 	cli := func(command string, want ...string) string {
 		t.Helper()
-		out := mustRun(t, c.Server, strings.Fields(command)...)
-		hasAll(t, out, 0, 0, want...)
+		out, code := c.Server.Run(t.Context(), "sh", append([]string{"-c", `exec "$0" "$@" 2>&1`, program, "--data-dir", c.Server.DataDir()}, strings.Fields(command)...)...)
+		hasAll(t, out, code, 0, want...)
 		return strings.TrimSpace(out)
 	}
 	const text = "correct-horse-battery"
@@ -65,7 +65,7 @@ func openObjectsOf(t *testing.T, commit string, minor int) {
 		options = slices.Insert(options, 1, "docker")
 	}
 	if minor >= 3 {
-		out, code := c.Server.Run(t.Context(), "sh", "-c", `"$0" --data-dir "$1" secret create stored --host example.org <"$2"`, old, c.Server.DataDir(), file)
+		out, code := c.Server.Run(t.Context(), "sh", "-c", `"$0" --data-dir "$1" secret create stored --host example.org <"$2"`, program, c.Server.DataDir(), file)
 		hasAll(t, out, code, 0)
 		cli("backup create " + backup)
 		kinds = append(kinds, "secret")
@@ -91,7 +91,8 @@ func openObjectsOf(t *testing.T, commit string, minor int) {
 	}
 
 	c.Server.Signal(os.Interrupt)
-	c.Server.Use(harness.Binary(t))
+	program = harness.Binary(t)
+	c.Server.Use(program)
 	c.Server.Again()
 	c.Wait("the node", func(ctx context.Context) bool { return nodeState(ctx, c, c.Server) == "ready" })
 	checkRecords()
