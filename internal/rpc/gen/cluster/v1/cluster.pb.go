@@ -9,13 +9,12 @@
 package clusterv1
 
 import (
-	reflect "reflect"
-	sync "sync"
-	unsafe "unsafe"
-
 	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
 	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 	timestamppb "google.golang.org/protobuf/types/known/timestamppb"
+	reflect "reflect"
+	sync "sync"
+	unsafe "unsafe"
 )
 
 const (
@@ -1497,36 +1496,33 @@ func file_cluster_v1_cluster_proto_rawDescGZIP() []byte {
 	return file_cluster_v1_cluster_proto_rawDescData
 }
 
-var (
-	file_cluster_v1_cluster_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-	file_cluster_v1_cluster_proto_msgTypes  = make([]protoimpl.MessageInfo, 21)
-	file_cluster_v1_cluster_proto_goTypes   = []any{
-		Role(0),                          // 0: cluster.v1.Role
-		(*JoinRequest)(nil),              // 1: cluster.v1.JoinRequest
-		(*JoinServerRequest)(nil),        // 2: cluster.v1.JoinServerRequest
-		(*JoinServerResponse)(nil),       // 3: cluster.v1.JoinServerResponse
-		(*InviteRequest)(nil),            // 4: cluster.v1.InviteRequest
-		(*InviteResponse)(nil),           // 5: cluster.v1.InviteResponse
-		(*Notice)(nil),                   // 6: cluster.v1.Notice
-		(*NoticeBody)(nil),               // 7: cluster.v1.NoticeBody
-		(*Notices)(nil),                  // 8: cluster.v1.Notices
-		(*JoinResponse)(nil),             // 9: cluster.v1.JoinResponse
-		(*ReadmitRequest)(nil),           // 10: cluster.v1.ReadmitRequest
-		(*ReadmitResponse)(nil),          // 11: cluster.v1.ReadmitResponse
-		(*RenewRequest)(nil),             // 12: cluster.v1.RenewRequest
-		(*RenewResponse)(nil),            // 13: cluster.v1.RenewResponse
-		(*CheckCertificateRequest)(nil),  // 14: cluster.v1.CheckCertificateRequest
-		(*CheckCertificateResponse)(nil), // 15: cluster.v1.CheckCertificateResponse
-		(*LeaveRequest)(nil),             // 16: cluster.v1.LeaveRequest
-		(*LeaveResponse)(nil),            // 17: cluster.v1.LeaveResponse
-		(*TemplatesRequest)(nil),         // 18: cluster.v1.TemplatesRequest
-		(*TemplatesResponse)(nil),        // 19: cluster.v1.TemplatesResponse
-		nil,                              // 20: cluster.v1.JoinServerRequest.SettingsEntry
-		nil,                              // 21: cluster.v1.JoinServerResponse.FilesEntry
-		(*timestamppb.Timestamp)(nil),    // 22: google.protobuf.Timestamp
-	}
-)
-
+var file_cluster_v1_cluster_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
+var file_cluster_v1_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 21)
+var file_cluster_v1_cluster_proto_goTypes = []any{
+	(Role)(0),                        // 0: cluster.v1.Role
+	(*JoinRequest)(nil),              // 1: cluster.v1.JoinRequest
+	(*JoinServerRequest)(nil),        // 2: cluster.v1.JoinServerRequest
+	(*JoinServerResponse)(nil),       // 3: cluster.v1.JoinServerResponse
+	(*InviteRequest)(nil),            // 4: cluster.v1.InviteRequest
+	(*InviteResponse)(nil),           // 5: cluster.v1.InviteResponse
+	(*Notice)(nil),                   // 6: cluster.v1.Notice
+	(*NoticeBody)(nil),               // 7: cluster.v1.NoticeBody
+	(*Notices)(nil),                  // 8: cluster.v1.Notices
+	(*JoinResponse)(nil),             // 9: cluster.v1.JoinResponse
+	(*ReadmitRequest)(nil),           // 10: cluster.v1.ReadmitRequest
+	(*ReadmitResponse)(nil),          // 11: cluster.v1.ReadmitResponse
+	(*RenewRequest)(nil),             // 12: cluster.v1.RenewRequest
+	(*RenewResponse)(nil),            // 13: cluster.v1.RenewResponse
+	(*CheckCertificateRequest)(nil),  // 14: cluster.v1.CheckCertificateRequest
+	(*CheckCertificateResponse)(nil), // 15: cluster.v1.CheckCertificateResponse
+	(*LeaveRequest)(nil),             // 16: cluster.v1.LeaveRequest
+	(*LeaveResponse)(nil),            // 17: cluster.v1.LeaveResponse
+	(*TemplatesRequest)(nil),         // 18: cluster.v1.TemplatesRequest
+	(*TemplatesResponse)(nil),        // 19: cluster.v1.TemplatesResponse
+	nil,                              // 20: cluster.v1.JoinServerRequest.SettingsEntry
+	nil,                              // 21: cluster.v1.JoinServerResponse.FilesEntry
+	(*timestamppb.Timestamp)(nil),    // 22: google.protobuf.Timestamp
+}
 var file_cluster_v1_cluster_proto_depIdxs = []int32{
 	0,  // 0: cluster.v1.JoinRequest.role:type_name -> cluster.v1.Role
 	20, // 1: cluster.v1.JoinServerRequest.settings:type_name -> cluster.v1.JoinServerRequest.SettingsEntry

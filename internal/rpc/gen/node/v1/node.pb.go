@@ -9,15 +9,14 @@
 package nodev1
 
 import (
-	reflect "reflect"
-	sync "sync"
-	unsafe "unsafe"
-
 	v1 "github.com/cloister-dev/cloister/internal/rpc/gen/agent/v1"
 	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
 	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 	durationpb "google.golang.org/protobuf/types/known/durationpb"
 	timestamppb "google.golang.org/protobuf/types/known/timestamppb"
+	reflect "reflect"
+	sync "sync"
+	unsafe "unsafe"
 )
 
 const (
@@ -1191,31 +1190,28 @@ func file_node_v1_node_proto_rawDescGZIP() []byte {
 	return file_node_v1_node_proto_rawDescData
 }
 
-var (
-	file_node_v1_node_proto_msgTypes = make([]protoimpl.MessageInfo, 13)
-	file_node_v1_node_proto_goTypes  = []any{
-		(*RegisterRequest)(nil),       // 0: node.v1.RegisterRequest
-		(*Engine)(nil),                // 1: node.v1.Engine
-		(*RegisterResponse)(nil),      // 2: node.v1.RegisterResponse
-		(*ReportRequest)(nil),         // 3: node.v1.ReportRequest
-		(*GuestUse)(nil),              // 4: node.v1.GuestUse
-		(*VolumeCopy)(nil),            // 5: node.v1.VolumeCopy
-		(*Refusal)(nil),               // 6: node.v1.Refusal
-		(*Change)(nil),                // 7: node.v1.Change
-		(*ReportResponse)(nil),        // 8: node.v1.ReportResponse
-		(*EvacuationProgress)(nil),    // 9: node.v1.EvacuationProgress
-		nil,                           // 10: node.v1.RegisterRequest.LabelsEntry
-		nil,                           // 11: node.v1.RegisterRequest.MissingEnginesEntry
-		nil,                           // 12: node.v1.ReportResponse.ServicesEntry
-		(*v1.Resources)(nil),          // 13: agent.v1.Resources
-		(*v1.Load)(nil),               // 14: agent.v1.Load
-		(*timestamppb.Timestamp)(nil), // 15: google.protobuf.Timestamp
-		(*v1.Sandbox)(nil),            // 16: agent.v1.Sandbox
-		(*durationpb.Duration)(nil),   // 17: google.protobuf.Duration
-		(*v1.Remaining)(nil),          // 18: agent.v1.Remaining
-	}
-)
-
+var file_node_v1_node_proto_msgTypes = make([]protoimpl.MessageInfo, 13)
+var file_node_v1_node_proto_goTypes = []any{
+	(*RegisterRequest)(nil),       // 0: node.v1.RegisterRequest
+	(*Engine)(nil),                // 1: node.v1.Engine
+	(*RegisterResponse)(nil),      // 2: node.v1.RegisterResponse
+	(*ReportRequest)(nil),         // 3: node.v1.ReportRequest
+	(*GuestUse)(nil),              // 4: node.v1.GuestUse
+	(*VolumeCopy)(nil),            // 5: node.v1.VolumeCopy
+	(*Refusal)(nil),               // 6: node.v1.Refusal
+	(*Change)(nil),                // 7: node.v1.Change
+	(*ReportResponse)(nil),        // 8: node.v1.ReportResponse
+	(*EvacuationProgress)(nil),    // 9: node.v1.EvacuationProgress
+	nil,                           // 10: node.v1.RegisterRequest.LabelsEntry
+	nil,                           // 11: node.v1.RegisterRequest.MissingEnginesEntry
+	nil,                           // 12: node.v1.ReportResponse.ServicesEntry
+	(*v1.Resources)(nil),          // 13: agent.v1.Resources
+	(*v1.Load)(nil),               // 14: agent.v1.Load
+	(*timestamppb.Timestamp)(nil), // 15: google.protobuf.Timestamp
+	(*v1.Sandbox)(nil),            // 16: agent.v1.Sandbox
+	(*durationpb.Duration)(nil),   // 17: google.protobuf.Duration
+	(*v1.Remaining)(nil),          // 18: agent.v1.Remaining
+}
 var file_node_v1_node_proto_depIdxs = []int32{
 	1,  // 0: node.v1.RegisterRequest.engines:type_name -> node.v1.Engine
 	13, // 1: node.v1.RegisterRequest.capacity:type_name -> agent.v1.Resources

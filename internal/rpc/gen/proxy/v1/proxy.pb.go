@@ -9,15 +9,14 @@
 package proxyv1
 
 import (
-	reflect "reflect"
-	sync "sync"
-	unsafe "unsafe"
-
 	v1 "github.com/cloister-dev/cloister/internal/rpc/gen/agent/v1"
 	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
 	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 	durationpb "google.golang.org/protobuf/types/known/durationpb"
 	timestamppb "google.golang.org/protobuf/types/known/timestamppb"
+	reflect "reflect"
+	sync "sync"
+	unsafe "unsafe"
 )
 
 const (
@@ -1575,37 +1574,34 @@ func file_proxy_v1_proxy_proto_rawDescGZIP() []byte {
 	return file_proxy_v1_proxy_proto_rawDescData
 }
 
-var (
-	file_proxy_v1_proxy_proto_msgTypes = make([]protoimpl.MessageInfo, 21)
-	file_proxy_v1_proxy_proto_goTypes  = []any{
-		(*WatchRequest)(nil),          // 0: proxy.v1.WatchRequest
-		(*WatchResponse)(nil),         // 1: proxy.v1.WatchResponse
-		(*Route)(nil),                 // 2: proxy.v1.Route
-		(*Node)(nil),                  // 3: proxy.v1.Node
-		(*PositionRequest)(nil),       // 4: proxy.v1.PositionRequest
-		(*PositionResponse)(nil),      // 5: proxy.v1.PositionResponse
-		(*LookupRequest)(nil),         // 6: proxy.v1.LookupRequest
-		(*LookupResponse)(nil),        // 7: proxy.v1.LookupResponse
-		(*WakeRequest)(nil),           // 8: proxy.v1.WakeRequest
-		(*WakeResponse)(nil),          // 9: proxy.v1.WakeResponse
-		(*SignRequest)(nil),           // 10: proxy.v1.SignRequest
-		(*SignResponse)(nil),          // 11: proxy.v1.SignResponse
-		(*CheckHoldersRequest)(nil),   // 12: proxy.v1.CheckHoldersRequest
-		(*CheckHoldersResponse)(nil),  // 13: proxy.v1.CheckHoldersResponse
-		(*ListHoldersRequest)(nil),    // 14: proxy.v1.ListHoldersRequest
-		(*ListHoldersResponse)(nil),   // 15: proxy.v1.ListHoldersResponse
-		(*KeyHolders)(nil),            // 16: proxy.v1.KeyHolders
-		(*Activity)(nil),              // 17: proxy.v1.Activity
-		(*ReportRequest)(nil),         // 18: proxy.v1.ReportRequest
-		(*Proxy)(nil),                 // 19: proxy.v1.Proxy
-		(*ReportResponse)(nil),        // 20: proxy.v1.ReportResponse
-		v1.State(0),                   // 21: agent.v1.State
-		(*v1.Ports)(nil),              // 22: agent.v1.Ports
-		(*timestamppb.Timestamp)(nil), // 23: google.protobuf.Timestamp
-		(*durationpb.Duration)(nil),   // 24: google.protobuf.Duration
-	}
-)
-
+var file_proxy_v1_proxy_proto_msgTypes = make([]protoimpl.MessageInfo, 21)
+var file_proxy_v1_proxy_proto_goTypes = []any{
+	(*WatchRequest)(nil),          // 0: proxy.v1.WatchRequest
+	(*WatchResponse)(nil),         // 1: proxy.v1.WatchResponse
+	(*Route)(nil),                 // 2: proxy.v1.Route
+	(*Node)(nil),                  // 3: proxy.v1.Node
+	(*PositionRequest)(nil),       // 4: proxy.v1.PositionRequest
+	(*PositionResponse)(nil),      // 5: proxy.v1.PositionResponse
+	(*LookupRequest)(nil),         // 6: proxy.v1.LookupRequest
+	(*LookupResponse)(nil),        // 7: proxy.v1.LookupResponse
+	(*WakeRequest)(nil),           // 8: proxy.v1.WakeRequest
+	(*WakeResponse)(nil),          // 9: proxy.v1.WakeResponse
+	(*SignRequest)(nil),           // 10: proxy.v1.SignRequest
+	(*SignResponse)(nil),          // 11: proxy.v1.SignResponse
+	(*CheckHoldersRequest)(nil),   // 12: proxy.v1.CheckHoldersRequest
+	(*CheckHoldersResponse)(nil),  // 13: proxy.v1.CheckHoldersResponse
+	(*ListHoldersRequest)(nil),    // 14: proxy.v1.ListHoldersRequest
+	(*ListHoldersResponse)(nil),   // 15: proxy.v1.ListHoldersResponse
+	(*KeyHolders)(nil),            // 16: proxy.v1.KeyHolders
+	(*Activity)(nil),              // 17: proxy.v1.Activity
+	(*ReportRequest)(nil),         // 18: proxy.v1.ReportRequest
+	(*Proxy)(nil),                 // 19: proxy.v1.Proxy
+	(*ReportResponse)(nil),        // 20: proxy.v1.ReportResponse
+	(v1.State)(0),                 // 21: agent.v1.State
+	(*v1.Ports)(nil),              // 22: agent.v1.Ports
+	(*timestamppb.Timestamp)(nil), // 23: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),   // 24: google.protobuf.Duration
+}
 var file_proxy_v1_proxy_proto_depIdxs = []int32{
 	2,  // 0: proxy.v1.WatchResponse.routes:type_name -> proxy.v1.Route
 	3,  // 1: proxy.v1.WatchResponse.nodes:type_name -> proxy.v1.Node

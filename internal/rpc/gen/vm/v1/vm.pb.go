@@ -9,15 +9,14 @@
 package vmv1
 
 import (
-	reflect "reflect"
-	sync "sync"
-	unsafe "unsafe"
-
 	v1 "github.com/cloister-dev/cloister/internal/rpc/gen/agent/v1"
 	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
 	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 	durationpb "google.golang.org/protobuf/types/known/durationpb"
 	timestamppb "google.golang.org/protobuf/types/known/timestamppb"
+	reflect "reflect"
+	sync "sync"
+	unsafe "unsafe"
 )
 
 const (
@@ -1381,34 +1380,31 @@ func file_vm_v1_vm_proto_rawDescGZIP() []byte {
 	return file_vm_v1_vm_proto_rawDescData
 }
 
-var (
-	file_vm_v1_vm_proto_msgTypes = make([]protoimpl.MessageInfo, 18)
-	file_vm_v1_vm_proto_goTypes  = []any{
-		(*Machine)(nil),               // 0: vm.v1.Machine
-		(*Hardware)(nil),              // 1: vm.v1.Hardware
-		(*Disc)(nil),                  // 2: vm.v1.Disc
-		(*MachineSnapshot)(nil),       // 3: vm.v1.MachineSnapshot
-		(*SnapshotRequest)(nil),       // 4: vm.v1.SnapshotRequest
-		(*SnapshotResponse)(nil),      // 5: vm.v1.SnapshotResponse
-		(*Status)(nil),                // 6: vm.v1.Status
-		(*PutMachineRequest)(nil),     // 7: vm.v1.PutMachineRequest
-		(*FirstBoot)(nil),             // 8: vm.v1.FirstBoot
-		(*PutMachineResponse)(nil),    // 9: vm.v1.PutMachineResponse
-		(*RemoveMachineRequest)(nil),  // 10: vm.v1.RemoveMachineRequest
-		(*RemoveMachineResponse)(nil), // 11: vm.v1.RemoveMachineResponse
-		(*SettleRequest)(nil),         // 12: vm.v1.SettleRequest
-		(*SettleResponse)(nil),        // 13: vm.v1.SettleResponse
-		(*CommandRequest)(nil),        // 14: vm.v1.CommandRequest
-		(*CommandResponse)(nil),       // 15: vm.v1.CommandResponse
-		(*FollowRequest)(nil),         // 16: vm.v1.FollowRequest
-		(*FollowResponse)(nil),        // 17: vm.v1.FollowResponse
-		(*timestamppb.Timestamp)(nil), // 18: google.protobuf.Timestamp
-		(*v1.EgressRules)(nil),        // 19: agent.v1.EgressRules
-		(*v1.Load)(nil),               // 20: agent.v1.Load
-		(*durationpb.Duration)(nil),   // 21: google.protobuf.Duration
-	}
-)
-
+var file_vm_v1_vm_proto_msgTypes = make([]protoimpl.MessageInfo, 18)
+var file_vm_v1_vm_proto_goTypes = []any{
+	(*Machine)(nil),               // 0: vm.v1.Machine
+	(*Hardware)(nil),              // 1: vm.v1.Hardware
+	(*Disc)(nil),                  // 2: vm.v1.Disc
+	(*MachineSnapshot)(nil),       // 3: vm.v1.MachineSnapshot
+	(*SnapshotRequest)(nil),       // 4: vm.v1.SnapshotRequest
+	(*SnapshotResponse)(nil),      // 5: vm.v1.SnapshotResponse
+	(*Status)(nil),                // 6: vm.v1.Status
+	(*PutMachineRequest)(nil),     // 7: vm.v1.PutMachineRequest
+	(*FirstBoot)(nil),             // 8: vm.v1.FirstBoot
+	(*PutMachineResponse)(nil),    // 9: vm.v1.PutMachineResponse
+	(*RemoveMachineRequest)(nil),  // 10: vm.v1.RemoveMachineRequest
+	(*RemoveMachineResponse)(nil), // 11: vm.v1.RemoveMachineResponse
+	(*SettleRequest)(nil),         // 12: vm.v1.SettleRequest
+	(*SettleResponse)(nil),        // 13: vm.v1.SettleResponse
+	(*CommandRequest)(nil),        // 14: vm.v1.CommandRequest
+	(*CommandResponse)(nil),       // 15: vm.v1.CommandResponse
+	(*FollowRequest)(nil),         // 16: vm.v1.FollowRequest
+	(*FollowResponse)(nil),        // 17: vm.v1.FollowResponse
+	(*timestamppb.Timestamp)(nil), // 18: google.protobuf.Timestamp
+	(*v1.EgressRules)(nil),        // 19: agent.v1.EgressRules
+	(*v1.Load)(nil),               // 20: agent.v1.Load
+	(*durationpb.Duration)(nil),   // 21: google.protobuf.Duration
+}
 var file_vm_v1_vm_proto_depIdxs = []int32{
 	18, // 0: vm.v1.Machine.created_at:type_name -> google.protobuf.Timestamp
 	6,  // 1: vm.v1.Machine.status:type_name -> vm.v1.Status

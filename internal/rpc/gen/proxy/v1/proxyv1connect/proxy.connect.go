@@ -6,13 +6,12 @@
 package proxyv1connect
 
 import (
+	connect "connectrpc.com/connect"
 	context "context"
 	errors "errors"
+	v1 "github.com/cloister-dev/cloister/internal/rpc/gen/proxy/v1"
 	http "net/http"
 	strings "strings"
-
-	connect "connectrpc.com/connect"
-	v1 "github.com/cloister-dev/cloister/internal/rpc/gen/proxy/v1"
 )
 
 // This is a compile-time assertion to ensure that this generated file and the connect package are
