@@ -85,11 +85,6 @@ func (s *imageSet) start(c *harness.Cluster, name string, metadata ...string) (i
 	return id
 }
 
-func (s *imageSet) startOn(c *harness.Cluster, name string, m *harness.Machine) (id string) {
-	s.t.Helper()
-	return s.start(c, name, "node-selector", "cloister.dev/hostname="+m.Name)
-}
-
 func (s *imageSet) check(c *harness.Cluster, id, name string) {
 	s.t.Helper()
 	out, code := try(s.t, c.Server, "sandbox", "exec", id, "cat /name; sha256sum /large")

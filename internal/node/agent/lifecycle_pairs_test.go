@@ -172,7 +172,7 @@ func (w *world) wantOutcome(id types.SandboxID, want types.SandboxState) {
 	w.pass(12 * time.Second) // longer than any wrong resume takes
 	if want == types.StateDeleted {
 		if _, err := w.Sandboxes.Get(w.t.Context(), id); !errors.Is(err, errdefs.ErrNotFound) || len(w.executing(id)) > 0 {
-			w.t.Errorf("the killed sandbox is %s: %v", w.box(id).State, err)
+			w.t.Errorf("the killed sandbox is %+v: %v", w.box(id), err)
 		}
 		return
 	}
