@@ -7,7 +7,8 @@ import (
 	"os"
 	"strconv"
 	"testing"
-	"testing/cryptotest"
+
+	"testing/cryptotest" // gci does not know that this package is standard
 )
 
 // Seed returns the seed of a random test and logs it. The seed is the value of the named variable, or else of TEST_SEED, or else random.
