@@ -2,8 +2,10 @@ package store
 
 import (
 	"bytes"
+	"crypto/sha256"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"io"
 	"log/slog"
 	"os"
@@ -34,6 +36,11 @@ func stored(t *testing.T, s *Store) Image {
 	img := Image{CreatedAt: time.Unix(1, 0).UTC(), Base: "base", Layers: []string{"layer"}}
 	err := errors.Join(files.WriteFile("/file", bytes.Repeat([]byte("data"), 5000), tree.Attr{Perm: 0o644}),
 		s.Write(t.Context(), dir, &img, Contents{Root: files.Root, Progress: func(_, _ int64) {}}))
+	if err == nil {
+		var content []byte
+		content, err = os.ReadFile(filepath.Join(dir, rootfsFile))
+		img.Digest, img.Chunked = fmt.Sprintf("sha256:%x", sha256.Sum256(content)), false // format 1
+	}
 	if err == nil {
 		img, _, err = s.Publish(t.Context(), dir, img)
 	}

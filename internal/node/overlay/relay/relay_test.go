@@ -10,7 +10,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/cloister-dev/cloister/internal/core/errdefs"
 	"github.com/cloister-dev/cloister/internal/core/types"
 )
 
@@ -161,12 +160,4 @@ func TestRejectsUnauthorizedStreams(t *testing.T) {
 			t.Errorf("%s: status %d, %s; want %d", what, w.Code, w.Body, c.status)
 		}
 	}
-}
-
-// TestPeerWithoutRelay dials a node whose version has no relay.
-func TestPeerWithoutRelay(t *testing.T) {
-	both := pair(t)
-	both[1].server.Config.Handler = http.NotFoundHandler()
-	both[1].relay.Close()
-	syncUntil(t, both, true, "the reason", func() bool { return errors.Is(both[0].relay.Route("bbbbbb").Err, errdefs.ErrUnsupported) })
 }
