@@ -46,6 +46,8 @@ func TestLogsOfNode(t *testing.T) {
 			_, _ = io.WriteString(w, r.URL.RawQuery)
 		case "/v1/members/cut/logs":
 			w.Header().Set("Content-Length", "9")
+		default:
+			http.Error(w, `{"message":"no such member"}`, http.StatusNotFound)
 		}
 	}))
 	defer api.Close()
@@ -64,6 +66,6 @@ func TestLogsOfNode(t *testing.T) {
 		t.Fatal(err)
 	}
 	check("logs --node n1", "lines=100")
-	check("logs --node old", `"old" is not in hosts.ini`)
+	check("logs --node unknown", `"unknown" is not in hosts.ini`)
 	check("logs --node n1 -i hosts.ini", `"n1" is not in hosts.ini`)
 }

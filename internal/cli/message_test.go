@@ -66,7 +66,7 @@ func TestVMWaitAfterHostBoot(t *testing.T) {
 		case path == "/v1/vms/off":
 			return `{"name": "off", "state": "stopped", "reason": "the guest shut down"}`
 		case polls.Add(1) <= 2:
-			return `{"name": "web", "state": "stopped", "reason": "its host is shutting down or being evacuated, so it was shut down"}`
+			return `{"name": "web", "state": "stopped", "cause": "shutdown", "interrupted": true, "reason": "its host is shutting down or being evacuated, so it was shut down"}`
 		}
 		return `{"name": "web", "state": "running", "readiness": "ready"}`
 	})
