@@ -24,6 +24,7 @@ from e2b.envd.process import process_pb
 UNREAD = {
     "POST /sandboxes mcp": "the SDK starts the gateway itself",
     "POST /v2/sandboxes mcp": "the SDK starts the gateway itself",
+    "POST /sandboxes secure": "every sandbox is secure",
     "POST /v3/templates teamID": "the key selects the project",
     "GET /templates teamID": "the key selects the project",
     "GET /v2/templates teamID": "the key selects the project",
