@@ -130,6 +130,7 @@ func newNode(tb testing.TB, third byte) *node {
 	n.Agent, err = agent.New(agent.Config{ScratchDir: scratch, GuestArgs: []string{"/bin/guest"}, MaxPrestarted: 12, ReportInterval: 5 * time.Second}, agent.Deps{
 		Disk:    pressure.NewDisk(pressure.DiskConfig{Storage: loopfs.Settings{DataDir: dir}, ScratchDir: scratch}),
 		Journal: jr, Engine: eng, Network: between, Images: n.images, Snapshots: saves, Server: server{}, Peers: peers{}, Logger: log,
+		MemberOf: func(context.Context) (types.Member, bool) { return types.Member{Role: types.RoleServer}, true }, // a server needs no grant
 	})
 	n.must(err)
 	n.must(n.Recover(tb.Context()))
